@@ -116,12 +116,14 @@ impl Import {
         let revision = record.revision();
         let key = record.key().clone();
         let refuse = |what| Err(ImportError::Record { revision, key: key.clone(), what });
+
         if revision < self.next.revision {
             return refuse("it comes after a later revision");
         }
         if revision.0 < 1 || key.is_empty() || key.len() > crate::KEY_LEN_MAX_BYTES {
             return refuse("the revision or the key is invalid");
         }
+
         if revision > self.next.revision {
             self.next = Position::start_of(revision);
         }
@@ -130,6 +132,7 @@ impl Import {
         }
         let position = self.next;
         self.next.sub += 1;
+
         let previous = self.kv.store.read(revision, |state| state.get(&key))?;
         let is_past = revision < self.kv.store.meta.compacted;
         let changed_before =
@@ -137,6 +140,7 @@ impl Import {
         if changed_before && !is_past {
             return refuse("its key already changed at this revision");
         }
+
         match record {
             Record::Put(pair) => {
                 if let Some(what) =
@@ -155,6 +159,7 @@ impl Import {
                 self.kv.store.import(position, &key, None, previous.as_ref())?
             }
         }
+
         if self.kv.pending_len_bytes() >= BATCH_LEN_BYTES {
             self.kv.commit()?;
         }

@@ -132,6 +132,7 @@ impl Kv {
         let members = members::open(rows)?;
         let auth = Auth::open(rows)?;
         let revision_times = RevisionTimes::open(rows)?;
+
         let count_cache = CountCache::default();
         let indexes =
             Indexes { leases, alarms, members, auth, revision_times, count_cache, awaits_floor };
@@ -178,13 +179,16 @@ impl Kv {
         bug!(APPLY_TWICE_AFTER_RESTART, (meta.applied, meta.term) = (index.previous(), term));
         assert_eq!(index, meta.applied.next(), "entries are applied one after the other");
         assert!(term >= meta.term, "terms never decrease along a log");
+
         meta.applied = index;
         meta.term = term;
         let Some(envelope) = envelope else {
             return Ok(Applied { outcome: Ok(Outcome::Done), revision: meta.revision });
         };
+
         let before_ns = meta.log_time_ns;
         let revision_before = meta.revision;
+        // Log time never decreases, even if the entry carries an earlier time.
         meta.log_time_ns = meta.log_time_ns.max(envelope.log_time_ns);
         if let Some(revision_times) =
             self.indexes.revision_times.advance(before_ns, revision_before, meta.log_time_ns)
@@ -195,12 +199,18 @@ impl Kv {
                 revision_times,
             );
         }
-        if let Some(unix_ms) = envelope.unix_ms.filter(|_| self.indexes.awaits_floor) {
+
+        // The first write to a restored store raises its revision to the wall clock.
+        if self.indexes.awaits_floor
+            && let Some(unix_ms) = envelope.unix_ms
+        {
             self.indexes.awaits_floor = false;
             revision_floor::set(&mut self.store, unix_ms);
         }
+
         match self.apply_envelope(envelope, is_awaited) {
             Ok((outcome, revision)) => Ok(Applied { outcome: Ok(outcome), revision }),
+            // A refusal is the same on all replicas, so it is the result of the entry.
             Err(ReadError::Refused(refusal)) => {
                 Ok(Applied { outcome: Err(refusal), revision: self.revision() })
             }
@@ -215,15 +225,19 @@ impl Kv {
         is_awaited: bool,
     ) -> Result<(Outcome, Revision), ReadError> {
         let user = authorize(&self.indexes.auth, &self.store.rows, envelope)?;
+
         let meter = Meter::of_entry(envelope.budget.unwrap_or(Cost::ANY));
         let execution = &Execution { meter, is_awaited, is_in_session: envelope.session.is_some() };
         let Some(write) = envelope.session else {
             return Ok((self.apply_command(envelope, user, execution)?, self.revision()));
         };
+
+        // A session executes each write once, and responds to a repetition from its record.
         match session::admit(&self.store, write, &envelope.command, user)? {
             Admission::Repeated(outcome, revision) => Ok((outcome, revision)),
             Admission::New(session) => {
                 let outcome = self.apply_command(envelope, user, execution)?;
+                // Of a large response, the session remembers only that the write was done.
                 let kept = if execution.may_be_kept() { &outcome } else { &Outcome::DoneBefore };
                 self.sessions.record(&mut self.store, write, &session, kept)?;
                 Ok((outcome, self.revision()))
@@ -246,6 +260,7 @@ impl Kv {
             indexes: Indexes { leases, alarms, members, .. },
             ..
         } = self;
+
         let command = &envelope.command;
         validate(command)?;
         fence.admit(envelope)?;
@@ -257,6 +272,7 @@ impl Kv {
         {
             return Err(Refusal::NoSpace.into());
         }
+
         match command {
             Command::Put(request) => store.apply_put(request, execution),
             Command::Delete(request) => store.apply_delete(request, execution),
@@ -409,6 +425,7 @@ impl Kv {
         let Some(events) = self.store.commit(self.view.meta())? else {
             return Ok(Committed { view: self.view(), events: Vec::new() });
         };
+
         self.view =
             Arc::new(View::new(&self.store, self.indexes.clone(), self.configuration.clone()));
         Ok(Committed { view: self.view(), events })

@@ -97,7 +97,10 @@ fn rows(view: &View, table: TableId) -> impl Iterator<Item = Result<Row, TableEr
 fn verify_current(view: &View, hash: &mut StateHash) -> Result<(), VerifyError> {
     let mut pages: Vec<Page> = view.counts.pages();
     let kept = pages.clone();
-    pages.iter_mut().for_each(|page| page.keys = 0);
+    for page in &mut pages {
+        page.keys = 0;
+    }
+
     let mut page = 0;
     let mut len_bytes = 0;
     for item in rows(view, row::CURRENT) {
@@ -105,10 +108,13 @@ fn verify_current(view: &View, hash: &mut StateHash) -> Result<(), VerifyError> 
         let pair = row::pair(key, &value)?;
         hash.add(&row::hash(row::CURRENT, &pair.key, &value));
         len_bytes += (pair.key.len() + value.len()) as u64;
+
         while pages.get(page + 1).is_some_and(|next| next.first <= pair.key) {
             page += 1;
         }
         pages[page].keys += 1;
+
+        // Each version of a key needs a revision of its own.
         let age = pair.mod_revision.0 - pair.create_revision.0;
         let fits =
             pair.mod_revision <= view.revision() && pair.version >= 1 && age >= pair.version - 1;
@@ -121,10 +127,12 @@ fn verify_current(view: &View, hash: &mut StateHash) -> Result<(), VerifyError> 
             ensure(knows && exists, || Damage::LeaseKeys { key: pair.key.clone() })?;
         }
     }
+
     let wrong = pages.iter().zip(&kept).find(|(found, kept)| found != kept);
     ensure(wrong.is_none(), || Damage::KeyCount {
         first: wrong.map(|(page, _)| page.first.clone()).unwrap_or_default(),
     })?;
+
     let persisted: Vec<Page> = rows(view, row::COUNTS)
         .map(|item| {
             let (key, value) = item?;

@@ -165,6 +165,7 @@ impl Envelope {
         if reader.u8()? != KIND {
             return Err(DecodeError::Invalid { field: "entry kind" });
         }
+
         let log_time_ns = u64::from_le_bytes(reader.array()?);
         let parts = reader.u8()?;
         let trace = if parts & HAS_TRACE != 0 {
@@ -173,6 +174,7 @@ impl Envelope {
         } else {
             None
         };
+
         let origin = NodeId(reader.varint()?);
         let id = ProposalId { origin, sequence: u64::from_le_bytes(reader.array()?) };
         let by = match parts & (BY_USER | BY_NODE) {
@@ -181,12 +183,15 @@ impl Envelope {
             BY_NODE => Some(By::Node),
             _ => return Err(DecodeError::Invalid { field: "parts" }),
         };
+
+        // The flags say which of the optional parts follow.
         let session = if parts & IN_SESSION != 0 { some::decode(&mut reader)? } else { None };
         let budget = if parts & HAS_BUDGET != 0 { some::decode(&mut reader)? } else { None };
         let unix_ms = if parts & HAS_WALL_CLOCK != 0 { some::decode(&mut reader)? } else { None };
         let catalog_version =
             if parts & HAS_CATALOG != 0 { some::decode(&mut reader)? } else { None };
         let ceiling = if parts & HAS_CEILING != 0 { some::decode(&mut reader)? } else { None };
+
         let command = reader.read()?;
         reader.finish()?;
         Ok(Envelope {

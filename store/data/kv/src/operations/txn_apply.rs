@@ -52,11 +52,14 @@ impl Store {
             check_put(state, request)?;
             let previous = state.get(&request.key)?;
             // The rest of a single put is limited by the size of a pair.
-            if let Some(stored) = previous.as_ref().filter(|_| request.prev_kv) {
+            if request.prev_kv
+                && let Some(stored) = &previous
+            {
                 meter.read(state, |_| Ok(meter.respond(pair_len_bytes(&stored.pair))?))?;
             }
             Ok::<_, ReadError>(previous)
         })?;
+
         let mut writing = self.begin();
         let prev_kv = self.write_put(&mut writing, request, previous)?;
         self.end(&writing);
@@ -72,6 +75,7 @@ impl Store {
         self.read(self.meta.revision, |state| {
             meter.read(state, |state| Ok(Measure::new(state, meter).delete(request)?))
         })?;
+
         let mut writing = self.begin();
         let (deleted, prev_kvs) = self.write_delete(&mut writing, request, execution.responds())?;
         self.end(&writing);
@@ -92,6 +96,7 @@ impl Store {
                 Ok(path)
             })
         })?;
+
         let mut writing = self.begin();
         let response = self.execute(&mut writing, path, execution.responds())?;
         self.end(&writing);
@@ -137,12 +142,13 @@ impl Store {
     ) -> Result<Option<KeyValue>, TableError> {
         let before = previous.as_ref().map(|stored| &stored.pair);
         let prev_kv = before.filter(|_| request.prev_kv).cloned();
-        let value = before
-            .filter(|_| request.ignore_value)
-            .map_or(&request.value, |pair| &pair.value)
-            .clone();
+        let value = match before {
+            Some(pair) if request.ignore_value => pair.value.clone(),
+            _ => request.value.clone(),
+        };
         let lease =
             if request.ignore_lease { before.and_then(|pair| pair.lease) } else { request.lease };
+
         self.stage_put(writing, &request.key, value, lease, previous)?;
         Ok(prev_kv)
     }
@@ -158,13 +164,16 @@ impl Store {
         let mut deleted = 0;
         let mut prev_kvs = Vec::new();
         let mut rest = Some(request.range.clone());
+        // The range is deleted in batches, so that a large one is never in memory as a whole.
         while let Some(range) = rest {
-            let doomed;
-            (doomed, rest) = self.first_stored(range)?;
-            for stored in doomed {
+            let batch;
+            (batch, rest) = self.first_stored(range)?;
+            for stored in batch {
                 deleted += 1;
                 let pair = self.stage_delete(writing, &stored);
-                prev_kvs.extend((request.prev_kv && responds).then_some(pair));
+                if request.prev_kv && responds {
+                    prev_kvs.push(pair);
+                }
             }
         }
         Ok((deleted, prev_kvs))
@@ -176,6 +185,7 @@ impl Store {
             if range.is_one_key() {
                 return Ok((state.get(&range.key)?.into_iter().collect(), None));
             }
+
             let mut first = Vec::new();
             let mut len_bytes = 0;
             for stored in state.stored(&range, Direction::Forward) {

@@ -49,6 +49,7 @@ impl Auth {
         if !self.enabled {
             return Ok(());
         }
+
         let (name, revision) = match by {
             None => return Err(Refusal::UserNameEmpty.into()),
             Some(By::Node) => return Ok(()),
@@ -57,11 +58,14 @@ impl Auth {
         if name.is_empty() {
             return Err(Refusal::UserNameEmpty.into());
         }
+
+        // The rules have changed since the user was authenticated.
         let mut is_old = revision < self.revision;
         bug!(OLD_PERMISSIONS_ACCEPTED, is_old = false);
         if is_old {
             return Err(Refusal::AuthRevisionOld.into());
         }
+
         let user = self
             .users
             .get(name)
@@ -70,6 +74,7 @@ impl Auth {
         if user.is_root() {
             return Ok(());
         }
+
         let [read, write] =
             [Right::Read, Right::Write].map(|right| Granted::new(self, user, scope, right));
         let mut leases = BTreeSet::new();
@@ -82,6 +87,7 @@ impl Auth {
                 Ok(true)
             }
         };
+
         for need in needs {
             let has = match need {
                 Need::Anybody => true,

@@ -94,7 +94,9 @@ impl Store {
             assert!(self.events.is_empty(), "each event changes a row");
             return Ok(None);
         }
+
         self.counts.stage(&mut self.rows);
+        // The applied index and the hash are in the same atomic batch as the data.
         let (key, value) = self.meta.row(self.rows.hash());
         self.rows.put_unhashed(row::META, key, value);
         self.rows.commit()?;
@@ -137,6 +139,7 @@ impl Store {
             value,
             lease,
         };
+
         // One buffer contains all rows of a change.
         let mut out = Vec::with_capacity(
             row::pair_len_max(&pair.value) + self.change_len_max(key, previous.as_ref()),
@@ -145,6 +148,7 @@ impl Store {
         let row_end = out.len();
         let (buffer, _) = self.stage_change(out, position, key, Some(&pair), previous.as_ref());
         self.put_current(&pair, buffer.slice(..row_end), previous.as_ref())?;
+
         self.events.push(Event {
             kind: EventKind::Put,
             kv: pair,
@@ -160,9 +164,11 @@ impl Store {
         let key = Bytes::copy_from_slice(&previous.pair.key);
         let out = Vec::with_capacity(self.change_len_max(&key, Some(previous)));
         let (_, change) = self.stage_change(out, position, &key, None, Some(previous));
+
         // A history row ends with the previous value.
         let value = change.slice(change.len() - previous.pair.value.len()..);
         let pair = KeyValue { key: key.clone(), value, ..previous.pair };
+
         self.delete_current(&key, previous);
         let kv = KeyValue { key, mod_revision: position.revision, ..KeyValue::default() };
         self.events.push(Event { kind: EventKind::Delete, kv, prev_kv: Some(pair.clone()) });
@@ -184,6 +190,7 @@ impl Store {
             let previous = previous.filter(|_| position.revision > self.meta.compacted);
             self.stage_change(Vec::new(), position, key, pair, previous);
         }
+
         if let Some(pair) = pair {
             let mut out = Vec::with_capacity(row::pair_len_max(&pair.value));
             row::put_pair(&mut out, pair);
@@ -225,6 +232,7 @@ impl Store {
 
     fn change_len_max(&self, key: &[u8], previous: Option<&Stored>) -> usize {
         let version_len = if previous.is_some() { row::escaped_len(key) + 8 } else { 0 };
+        // The key of a history row has 12 bytes.
         12 + row::change_len_max(key, previous) + version_len
     }
 
@@ -243,6 +251,7 @@ impl Store {
             version,
             lease,
         });
+
         let key_start = out.len();
         out.extend_from_slice(&position.key());
         let change_start = out.len();
@@ -251,6 +260,7 @@ impl Store {
         if previous.is_some() {
             row::put_version_key(&mut out, key, position.revision);
         }
+
         let buffer = Bytes::from(out);
         let part = |from: usize, to: usize| buffer.slice(from..to);
         let change = part(change_start, version_start);

@@ -32,13 +32,16 @@ impl WatchHub {
                 from = from.next();
             }
         });
+
         let mut events = EventList::new(batch, from, watcher.prev_kv);
         if events.is_empty() {
             return;
         }
+
         if let Some(timer) = &mut watcher.progress {
             timer.quiet_since = self.now;
         }
+
         let limit = if watcher.fragment { self.options.fragment_len_bytes } else { usize::MAX };
         let stream_slot = watcher.stream;
         let id = watcher.id;
@@ -46,6 +49,8 @@ impl WatchHub {
             self.streams[stream_slot].window.is_open(),
             "events are sent only if the window is open"
         );
+
+        // A single event is never split, even if it exceeds the limit.
         while events.len_bytes() > limit && events.len() > 1 {
             coverage_points::WATCH_FRAGMENT.reach();
             let events = events.split_front(limit);
