@@ -66,6 +66,7 @@ impl<'a> View<'a> {
     pub(crate) fn peek(&self, key: &[u8]) -> Option<Entry<'a>> {
         self.dataset.scope().note_use(self.database, key);
         let entry = self.dataset.live(self.database, key, self.now);
+
         if let Some(Content::Packed(_, content)) =
             entry.map(|entry| entry.record.body.open().content)
         {
@@ -156,7 +157,9 @@ impl<'a> Edit<'a> {
         let result = self.dataset.atomically(|dataset| {
             work(&mut Edit { dataset, database, now, seed, arguments, effects })
         });
+
         if result.is_err() {
+            // The changes were undone, so their effects must not enter the log.
             self.effects.truncate(count);
         }
         result

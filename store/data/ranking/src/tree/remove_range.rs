@@ -39,7 +39,10 @@ impl Tree {
             leaf.remove_range(ranks);
             return;
         }
+
         let mut passed = 0;
+        // The children that are removed completely. They are adjacent, and leave this node at the
+        // end.
         let mut whole = 0..0;
         for at in 0..self.inners.get(id).keys.len() {
             let inner = self.inners.get(id);
@@ -57,6 +60,7 @@ impl Tree {
                     part.start - passed..part.end - passed,
                     gone,
                 );
+                // The key of a child is its first member, which may have been removed.
                 let first = self.keys(child, level - 1).first();
                 let inner = self.inners.get_mut(id);
                 inner.set_count(at, count - part.len());
@@ -64,6 +68,7 @@ impl Tree {
             }
             passed += count;
         }
+
         self.inners.get_mut(id).remove_range(whole);
     }
 
@@ -144,6 +149,7 @@ impl Tree {
         let id = path.leaf;
         let keys = self.keys(id, level);
         keys.check_invariants(slab);
+
         let is_root = level == self.height;
         let floor = if is_root && level > 0 { 2 } else { 1 };
         assert!(keys.len() >= floor, "a node holds something, and a root is needed");
@@ -155,6 +161,7 @@ impl Tree {
             is_root || keys.len() >= FILL_MIN || !self.is_too_empty(&here, level),
             "away from the edges"
         );
+
         if level == 0 {
             nodes.0 += 1;
             if let Some(before) = last.replace(keys.slot(keys.len() - 1)) {
@@ -166,6 +173,7 @@ impl Tree {
             }
             return keys.len();
         }
+
         nodes.1 += 1;
         let inner = self.inners.get(id);
         for at in 0..keys.len() {
@@ -180,6 +188,7 @@ impl Tree {
             let count = self.check_below(slab, path, level - 1, nodes, last);
             assert_eq!(count, inner.count(at), "counts are exact");
         }
+
         path.leaf = id;
         inner.check_invariants();
         inner.count_all()

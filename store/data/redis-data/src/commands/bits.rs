@@ -191,21 +191,28 @@ pub(crate) fn bitop(edit: &mut Edit<'_>) -> CommandResult {
     if name == "not" && sources.len() != 1 {
         return Err(Failure::fixed("ERR BITOP NOT must be called with a single source key."));
     }
+
     let view = edit.view();
     let sources = sources.iter().map(|key| content(&view, key)).collect::<Result<Vec<_>, _>>()?;
     let len = sources.iter().map(Bytes::len).max().unwrap_or(0);
     edit.budget().read((BYTEWISE_FACTOR * len).saturating_mul(sources.len()))?;
     edit.budget().allocate(len)?;
     edit.reserve_string(&key, 0, 0, len)?;
+
     let mut value = sources[0].to_vec();
     value.resize(len, 0);
     if name == "not" {
-        value.iter_mut().for_each(|byte| *byte = operation(*byte, 0));
+        for byte in &mut value {
+            *byte = operation(*byte, 0);
+        }
     }
     for source in &sources[1..] {
         let padded = source.iter().copied().chain(std::iter::repeat(0));
-        value.iter_mut().zip(padded).for_each(|(byte, other)| *byte = operation(*byte, other));
+        for (byte, other) in value.iter_mut().zip(padded) {
+            *byte = operation(*byte, other);
+        }
     }
+
     edit.make(if len == 0 {
         Change::Delete { key }
     } else {

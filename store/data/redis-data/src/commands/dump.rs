@@ -101,6 +101,7 @@ impl Options {
                 }
                 () => return Err(Failure::SYNTAX),
             };
+
             if !limits.contains(&integer(args.next().ok_or(Failure::SYNTAX)?)?) {
                 return Err(Failure::fixed(refusal));
             }
@@ -116,12 +117,15 @@ pub(crate) fn restore(edit: &mut Edit<'_>) -> CommandResult {
     if exists && !options.replaces {
         return Err(Failure::fixed("BUSYKEY Target key name already exists."));
     }
+
     let ttl_ms = integer(edit.argument(2))?;
     if ttl_ms < 0 {
         return Err(Failure::fixed("ERR Invalid TTL value, must be >= 0"));
     }
     let start_ms = if options.is_absolute { -edit.dataset.ahead_ms() } else { edit.now.0 };
     let mut expires_at_ms = (ttl_ms > 0).then(|| ttl_ms.saturating_add(start_ms));
+    // The absolute deadline is more exact. It counts only if it is close to the estimate, because
+    // the clocks may differ.
     if let Some((estimate_ms, deadline_ms)) = expires_at_ms.zip(options.deadline_ms) {
         let exact_ms = deadline_ms.saturating_sub(edit.dataset.ahead_ms());
         if exact_ms.abs_diff(estimate_ms) <= ttl_ms.unsigned_abs() / CLOCK_ERROR_SHARE {
@@ -131,6 +135,7 @@ pub(crate) fn restore(edit: &mut Edit<'_>) -> CommandResult {
     if options.keeps_expiry {
         expires_at_ms = edit.view().peek(key).and_then(|entry| entry.expires_at_ms);
     }
+
     let items = read(edit, key)?;
     let mut changes = with_commands(edit, whole(key, &items)?, &items)?;
     for change in options.receipts {
@@ -139,6 +144,8 @@ pub(crate) fn restore(edit: &mut Edit<'_>) -> CommandResult {
         edit.budget().spend(ITEM_STEPS)?;
         changes.push(Change::Stream { key: key.clone(), change });
     }
+
+    // All checks are done. An expired or empty value only removes the old one.
     if exists {
         edit.make(Change::Delete { key: key.clone() });
     }
@@ -191,6 +198,7 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
     let mut elements = Vec::new();
     let mut pairs = Vec::new();
     let mut scores = BTreeMap::new();
+
     let Some((Item::Key(head), parts)) = items.split_first() else { return Err(BAD_DATA) };
     match head.kind {
         Kind::Stream => return Ok(None),
@@ -205,6 +213,7 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
         }
         _ => {}
     }
+
     for part in parts {
         match part {
             Item::Part(Part::String(value)) => {
@@ -222,6 +231,7 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
             Item::Key(_) => return Err(BAD_DATA),
         }
     }
+
     if elements.is_empty() && pairs.is_empty() && scores.is_empty() {
         return Err(BAD_DATA);
     }
@@ -257,7 +267,8 @@ fn with_commands(
     if !items.iter().any(|item| matches!(item, Item::Command(_))) {
         return Ok(whole.into_iter().collect());
     }
-    // If a command fails, nothing may remain.
+
+    // The commands run on an empty dataset, so that nothing remains if one of them fails.
     let mut dataset = Dataset::new(1);
     dataset.set_wall_clock_ahead(edit.dataset.ahead_ms());
     let mut effects = Vec::new();
@@ -271,6 +282,7 @@ fn with_commands(
         arguments,
         effects: &mut effects,
     };
+
     if let Some(change) = whole {
         trial.make(change);
     }
@@ -287,6 +299,7 @@ fn with_commands(
         trial.arguments = args;
         write(&mut trial).map_err(|_| BAD_DATA)?;
     }
+
     let exists = trial.view().exists(edit.argument(1));
     Ok(if exists { effects.into_iter().map(|effect| effect.change).collect() } else { Vec::new() })
 }

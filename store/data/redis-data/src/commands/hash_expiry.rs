@@ -282,11 +282,13 @@ pub(crate) fn hsetex(edit: &mut Edit<'_>) -> CommandResult {
                 }
                 () => return expiry_option(&view, arg, rest, "keepttl", Expiry::Kept, &mut expiry),
             };
-            condition
-                .replace(is(arg, "xx") || is(arg, "fxx"))
-                .map_or(Ok(true), |_| Err(Failure::fixed(refusal)))
+            if condition.replace(is(arg, "xx") || is(arg, "fxx")).is_some() {
+                return Err(Failure::fixed(refusal));
+            }
+            Ok(true)
         },
     )?;
+
     let hash = view.hash(&key)?;
     let names = args.iter().step_by(2);
     let exists = |name: &Bytes| hash.is_some_and(|hash| hash.get(name).is_some());
@@ -295,6 +297,7 @@ pub(crate) fn hsetex(edit: &mut Edit<'_>) -> CommandResult {
     {
         return Ok(Reply::flag(false));
     }
+
     let pairs = args.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
     match expiry {
         Some(Expiry::At(at_ms)) if at_ms <= edit.now.0 => {

@@ -57,6 +57,7 @@ pub(crate) fn lcs(view: &View<'_>) -> CommandResult {
     let a = text(view.argument(1))?;
     let b = text(view.argument(2))?;
     let options = options(&view.arguments[3..])?;
+
     let cells = (a.len() + 1).saturating_mul(b.len() + 1);
     if cells > CELLS_MAX {
         return Err(Failure::fixed(
@@ -67,15 +68,18 @@ pub(crate) fn lcs(view: &View<'_>) -> CommandResult {
     // Each common byte can be a match of its own.
     view.budget().allocate_elements(8 * a.len().min(b.len()))?;
     view.budget().spend(cells / 4)?;
+
     let lens = lens(&a, &b);
     let len = lens[cells - 1] as usize;
     if options.wants_len {
         return Ok(Reply::count(len));
     }
+
     let (common, matches) = walk_back(&a, &b, &lens, len);
     if !options.wants_places {
         return Ok(Reply::Bulk(common.into()));
     }
+
     let span =
         |(first, last): (usize, usize)| Reply::Array(vec![Reply::count(first), Reply::count(last)]);
     let ranges = matches.into_iter().filter_map(|Match { a, b }| {

@@ -129,11 +129,15 @@ pub(crate) fn set(edit: &mut Edit<'_>) -> CommandResult {
     let value = edit.argument(2);
     let options = set_options(&edit.arguments[3..])?;
     let expiry = options.expiry(edit, "set")?;
+
+    // `GET` fails on another type, so the old value is read before anything changes.
     let old =
         if options.gets { Some(edit.view().text(key)?.map(|text| text.to_bytes())) } else { None };
     if !options.allow(&edit.view(), key)? {
         return Ok(old.map_or(Reply::Null, Reply::from));
     }
+
+    // A time in the past deletes the key.
     if matches!(expiry, Expiry::At(at_ms) if at_ms <= edit.now.0) {
         edit.make(Change::Delete { key: key.clone() });
     } else {
@@ -203,16 +207,20 @@ pub(crate) fn msetex(edit: &mut Edit<'_>) -> CommandResult {
     let parts = edit.arguments[2..].split_at_checked(2 * count);
     let (pairs, options) = parts.ok_or(Failure::fixed("ERR wrong number of key-value pairs"))?;
     let pairs = pairs.as_chunks::<2>().0;
+
     let options = set_options(options)?;
     if options.gets || options.comparison.is_some() {
         return Err(Failure::SYNTAX);
     }
     let expiry = options.expiry(edit, "msetex")?;
+
+    // All keys are checked first, so either all of them are set, or none.
     for [key, _] in pairs {
         if !options.allow(&edit.view(), key)? {
             return Ok(Reply::Integer(0));
         }
     }
+
     for [key, value] in pairs {
         put(edit, key, value, expiry);
     }
@@ -253,6 +261,7 @@ pub(crate) fn getex(edit: &mut Edit<'_>) -> CommandResult {
         }
         at += 1;
     }
+
     let Some(value) = edit.view().text(key)?.map(|text| text.to_bytes()) else {
         return Ok(Reply::Null);
     };
@@ -267,7 +276,9 @@ pub(crate) fn getex(edit: &mut Edit<'_>) -> CommandResult {
                 Change::ExpireAt { key, at_ms }
             });
         }
-        None if persists => drop(edit.make(Change::Persist { key: key.clone() })),
+        None if persists => {
+            edit.make(Change::Persist { key: key.clone() });
+        }
         None => {}
     }
     Ok(Reply::Bulk(value))

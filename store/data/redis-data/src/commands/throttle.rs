@@ -48,6 +48,7 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
     let count = number(edit, 3, 1)?;
     let period = number(edit, 4, 1)?;
     let quantity = if edit.count() == 6 { number(edit, 5, 0)? } else { 1 };
+
     let interval_ns = period * NS_PER_S / count;
     let limit = burst + 1;
     let increment_ns = interval_ns.saturating_mul(quantity);
@@ -55,6 +56,7 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
     if interval_ns == 0 || tolerance_ns > LIMIT_MAX_NS {
         return Err(Failure::OUT_OF_RANGE);
     }
+
     let key = edit.argument(1);
     let now_ns = i128::from(edit.now.0) * NS_PER_MS;
     let found_ns = match edit.view().text(key)? {
@@ -68,12 +70,14 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
         }
         None => now_ns,
     };
+
     // A counter that is further ahead had a lower limit before. Now all of this one is used up, and
     // not more.
     let due_ns = found_ns.min(now_ns + tolerance_ns);
     let early_ns = due_ns.saturating_add(increment_ns) - now_ns - tolerance_ns;
     let is_refused = early_ns > 0;
     let due_ns = if is_refused { due_ns } else { due_ns + increment_ns };
+
     if due_ns != found_ns {
         let at_ms = i64::try_from((due_ns + NS_PER_MS - 1) / NS_PER_MS).unwrap_or(i64::MAX);
         let value = due_ns.to_string().into();
@@ -85,6 +89,7 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
             expiry,
         });
     }
+
     let can_retry = is_refused && increment_ns <= tolerance_ns;
     Ok(Reply::Array(vec![
         Reply::flag(is_refused),

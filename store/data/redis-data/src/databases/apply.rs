@@ -26,10 +26,8 @@ pub(crate) fn apply(
             databases[usize::from(*to_database)].put_copy(body, undo_log)
         }
         Change::Move { key, to_database } => {
-            let moved = databases[from].lift(key, undo_log);
-            moved.map_or(Applied::NOTHING, |body| {
-                databases[usize::from(*to_database)].put(body, undo_log)
-            })
+            let Some(body) = databases[from].lift(key, undo_log) else { return Applied::NOTHING };
+            databases[usize::from(*to_database)].put(body, undo_log)
         }
         change => apply_within(&mut databases[from], change, undo_log),
     }
@@ -39,28 +37,32 @@ pub(crate) fn apply(
 fn apply_within(database: &mut Database, change: &Change, undo_log: &mut UndoLog) -> Applied {
     match change {
         Change::Delete { key } => {
-            let position = database.find(key);
-            Applied::flag(position.map(|position| database.delete(position, undo_log)).is_some())
+            let Some(position) = database.find(key) else { return Applied::flag(false) };
+            database.delete(position, undo_log);
+            Applied::flag(true)
         }
         Change::Expire { key } => {
-            let position = database.find(key);
-            Applied::flag(position.map(|position| database.expire(position, undo_log)).is_some())
+            let Some(position) = database.find(key) else { return Applied::flag(false) };
+            database.expire(position, undo_log);
+            Applied::flag(true)
         }
         Change::ExpireAt { key, at_ms } => {
-            let position = database.find(key);
-            let set = |position| database.set_expiry(position, Some(*at_ms), undo_log);
-            Applied::flag(position.map(set).is_some())
+            let Some(position) = database.find(key) else { return Applied::flag(false) };
+            database.set_expiry(position, Some(*at_ms), undo_log);
+            Applied::flag(true)
         }
         Change::Persist { key } => {
             let expires = |position: &Position| database.expiry_ms(*position).is_some();
-            let position = database.find(key).filter(expires);
-            Applied::flag(
-                position.map(|position| database.set_expiry(position, None, undo_log)).is_some(),
-            )
+            let Some(position) = database.find(key).filter(expires) else {
+                return Applied::flag(false);
+            };
+            database.set_expiry(position, None, undo_log);
+            Applied::flag(true)
         }
-        Change::Rename { key, to } => database
-            .lift(key, undo_log)
-            .map_or(Applied::NOTHING, |body| database.put(body.renamed(to), undo_log)),
+        Change::Rename { key, to } => {
+            let Some(body) = database.lift(key, undo_log) else { return Applied::NOTHING };
+            database.put(body.renamed(to), undo_log)
+        }
         Change::Flush => Applied::count(database.flush(undo_log)),
         Change::PutString { key, value, encoding, expiry } => {
             let kept_ms = if *expiry == Expiry::Kept {
@@ -68,6 +70,7 @@ fn apply_within(database: &mut Database, change: &Change, undo_log: &mut UndoLog
             } else {
                 None
             };
+
             let mut body = string::body(key, expiry.after(kept_ms), value, *encoding);
             if let Some(Large::String(text)) = body.large_mut() {
                 text.divide_if_long(|| undo_log.incarnations.begin());
@@ -76,9 +79,12 @@ fn apply_within(database: &mut Database, change: &Change, undo_log: &mut UndoLog
         }
         Change::PutSet { key, members } => {
             let mut body = Body::packed(key, None, Form::Integers, &[]);
+            // An undo removes the whole value, so the steps that build it are not recorded.
             undo_log.silently(|recorder| {
                 let mut editor = Editor::new(&mut body, recorder);
-                members.iter().for_each(|member| _ = set::add(&mut editor, member));
+                for member in members {
+                    set::add(&mut editor, member);
+                }
             });
             Applied { count: members.len(), ..database.put(body, undo_log) }
         }

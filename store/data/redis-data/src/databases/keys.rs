@@ -589,6 +589,7 @@ impl Keys {
         let mut service = ServiceTotals::default();
         let mut deadlines = Vec::new();
         let mut field_deadlines = Vec::new();
+
         for (bucket, table) in self.tables() {
             table.check_invariants();
             assert_eq!(self.lens[usize::from(bucket)] as usize, table.len());
@@ -600,6 +601,7 @@ impl Keys {
                 expiring_bytes += share.expiring_bytes();
                 len += 1;
                 service.replace(ServiceTotals::default(), ServiceTotals::of(&share));
+
                 assert_eq!(bucket_of(record.name()), bucket, "a key is in the bucket of its slot");
                 assert!(!content.value().is_empty(), "an empty collection goes with its key");
                 assert_eq!(
@@ -607,6 +609,7 @@ impl Keys {
                     content.digest(),
                     "the digest is that of {name:?}"
                 );
+
                 if let Some(parts) = content.parts() {
                     alive.push(parts.incarnation());
                 }
@@ -619,6 +622,7 @@ impl Keys {
                 }
             }
         }
+
         assert_eq!(
             (hash, memory_bytes, len),
             (self.hash, self.memory_bytes, self.len),

@@ -85,6 +85,7 @@ impl Dataset {
         if database.next_deadline_ms().is_none_or(|at_ms| now.0 <= at_ms) {
             return false;
         }
+
         // The scores of a leaderboard are in other keys.
         let has_scores = matches!(command.spec.group, Group::Leaderboard | Group::SortedSet);
         let is_leaderboard = |key| {
@@ -105,15 +106,19 @@ impl Dataset {
         let Run::Read(read) = command.spec.run else {
             panic!("`{}` does not only read", command.spec.name)
         };
+        // A keyspace that can split refuses a command that would copy too much between shards. Any
+        // other keyspace only records such a command.
         if !self.scope().is_limited() {
             self.note_size(now, command);
         } else if let Some(refusal) = self.size_refusal(command) {
             return refusal;
         }
+
         self.state().uses().begin(now.0, seed);
         let database = command.database;
         let arguments = &command.arguments[..];
         let view = View { dataset: self, database, now, seed, arguments, counts: true };
+
         self.budget().begin();
         self.state().uses().ignore_reads(!command.touches);
         let response =
@@ -132,6 +137,7 @@ impl Dataset {
         if !self.must_measure(commands) {
             return self.evaluate_unmeasured(now, seed, command);
         }
+
         match self
             .measured(commands, |dataset| Some(dataset.evaluate_unmeasured(now, seed, command)))
         {
@@ -146,6 +152,7 @@ impl Dataset {
         self.budget().begin();
         let tried = self.run(now, seed, command, &mut effects);
         self.end_request();
+
         let outcome = match tried {
             BlockingResult::Done(reply) => Outcome::Reply(reply),
             BlockingResult::Empty { timeout_ms, .. } => Outcome::WouldBlock { timeout_ms },
@@ -186,6 +193,7 @@ impl Dataset {
         if !transaction.watched.iter().all(is_as_seen) {
             return Some(Evaluated::without_effects(Reply::NullArray));
         }
+
         let commands = &transaction.commands;
         let evaluate =
             |dataset: &mut Dataset| dataset.evaluate_together(now, seed, commands, len_max_bytes);
@@ -206,10 +214,13 @@ impl Dataset {
         self.budget().begin();
         let result = self.atomically(|dataset| dataset.run_all(now, seed, commands, len_max_bytes));
         self.end_request();
-        result.map_or_else(
-            |failure| failure.map(|failure| Evaluated::without_effects(failure.into())),
-            Some,
-        )
+
+        match result {
+            Ok(evaluated) => Some(evaluated),
+            Err(Some(failure)) => Some(Evaluated::without_effects(failure.into())),
+            // The replies are too long, or merged commands are too costly.
+            Err(None) => None,
+        }
     }
 
     /// The error that [`Dataset::evaluate_transaction`] would return for these commands because of
@@ -219,6 +230,7 @@ impl Dataset {
     /// If a command's database does not exist.
     pub fn refusal(&mut self, now: UnixMs, seed: u64, commands: &[Command]) -> Option<Reply> {
         self.budget().begin();
+        // The closure always fails, so all changes are undone.
         let undone = self.atomically(|dataset| {
             Err::<(), _>(match dataset.run_all(now, seed, commands, usize::MAX) {
                 Ok(Evaluated { outcome: Outcome::Reply(reply), .. }) => {
@@ -251,11 +263,14 @@ impl Dataset {
             if position % TOGETHER == 0 {
                 self.read_ahead(commands[position..].iter().take(TOGETHER));
             }
+
             let start = self.budget().begin_command();
+            // A blocking command does not block in a transaction.
             let (BlockingResult::Done(reply) | BlockingResult::Empty { otherwise: reply, .. }) =
                 self.run(now, seeds.next_u64(), command, &mut effects);
             self.budget().check()?;
             self.budget().end_command(start, reply.memory_bytes());
+
             len_bytes += reply.len_bytes();
             if len_bytes > len_max_bytes || is_merged && is_costly(self.steps() - steps, len_bytes)
             {
@@ -340,6 +355,7 @@ impl Dataset {
             let eviction = self.eviction().filter(|_| self.must_evict());
             let chosen = eviction.and_then(|eviction| eviction.choose(self.state(), &mut rng));
             let Some((database, key)) = chosen else { break };
+
             let mut edit = Edit {
                 dataset: self,
                 database,
@@ -348,6 +364,7 @@ impl Dataset {
                 arguments: &[],
                 effects: &mut effects,
             };
+
             // A leaderboard is evicted together with its scores.
             let mut keys = leaderboard::scores_of(&edit.view(), &key);
             keys.push(key);
@@ -357,7 +374,9 @@ impl Dataset {
             {
                 break;
             }
-            keys.into_iter().for_each(|key| _ = edit.make(Change::Delete { key }));
+            for key in keys {
+                edit.make(Change::Delete { key });
+            }
         }
         effects
     }
@@ -398,18 +417,24 @@ impl Dataset {
         if let Err(failure) = self.charge_arguments(command) {
             return BlockingResult::Done(failure.into());
         }
+
         let database = command.database;
         let arguments = &command.arguments[..];
         let first = effects.len();
         self.state().uses().begin(now.0, seed);
-        // The commands of a script inherit this.
+        // The commands of a script inherit whether their reads count as uses of keys.
         let ignored_reads = self.state().uses().ignore_reads(false);
         self.state().uses().ignore_reads(ignored_reads || !command.touches);
+
         let is_due = self.database(database).next_deadline_ms().is_some_and(|at_ms| now.0 > at_ms);
         let mut edit = Edit { dataset: self, database, now, seed, arguments, effects };
+        // A write must not use an expired value, so it removes that first. A read only ignores it.
         if is_due && !command.spec.is_read() {
-            command.keys().for_each(|key| edit.expire(database, key));
+            for key in command.keys() {
+                edit.expire(database, key);
+            }
         }
+
         let full = |edit: &Edit<'_>| edit.dataset.is_full().then_some(ResourceLimit::Memory);
         let resource_limit = command.resource_limit.or_else(|| full(&edit));
         let tried = edit.check_arguments(command.spec).and_then(|()| match command.spec.run {
@@ -440,7 +465,8 @@ impl Dataset {
             }
         });
         self.state().uses().ignore_reads(ignored_reads);
-        // The commands of a script have done this themselves.
+
+        // The commands of a script have published their own notifications.
         if !matches!(command.spec.run, Run::Script(_))
             && effects.len() > first
             && command.mode != Mode::Silent
@@ -460,6 +486,7 @@ fn run_write(
     if command.rights.is_some() {
         return leaderboard::without_declaring(edit, command.keys().last(), write);
     }
+
     let response = write(edit);
     if may_be_leaderboard(command.spec, &response) {
         leaderboard::evaluate(edit, command.spec, write)

@@ -86,6 +86,7 @@ pub(crate) fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>)
     if !counts.contains(&rest.len()) {
         return Err(Failure::wrong_count(&format!("function|{name}")));
     }
+
     let adds = name == "load" || name == "restore";
     if let Some(resource_limit) = resource_limit.filter(|_| adds) {
         return Ok(resource_limit.refusal());
@@ -104,6 +105,7 @@ pub(crate) fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>)
         let count = edit.dataset.libraries().all().map(parts).sum::<usize>();
         edit.budget().allocate_elements(DESCRIPTION_ELEMENTS * count)?;
     }
+
     match name {
         "load" => load(edit, rest),
         "dump" => dump(edit.dataset),
@@ -191,6 +193,7 @@ fn restore(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
         }
         _ => return Err(wrong_use(edit)),
     };
+
     let codes =
         crate::rdb::functions(&arguments[0], ENTRY_LEN_MAX_BYTES).map_err(|error| match error {
             crate::rdb::ReadError::Damaged { .. } => {
@@ -198,6 +201,7 @@ fn restore(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
             }
             _ => Failure::fixed("ERR DUMP payload version or checksum are wrong"),
         })?;
+
     // All of them are loaded elsewhere first, so that nothing changes if one is refused.
     let mut libraries = edit.dataset.libraries().clone();
     if !flushes {
@@ -218,10 +222,13 @@ fn restore(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
         }
         names.push(name);
     }
+
     if flushes {
         flush(edit);
     }
-    names.iter().zip(&codes).for_each(|(name, code)| put(edit, name, code));
+    for (name, code) in names.iter().zip(&codes) {
+        put(edit, name, code);
+    }
     Ok(Reply::OK)
 }
 

@@ -138,7 +138,9 @@ pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: 
     if !(wanted.has(b'K') || wanted.has(b'E')) {
         return;
     }
+
     let mut events: Vec<(Event, u16, Bytes)> = Vec::new();
+    // `RESTORE` has one event, however many effects build its value.
     let restored = command.filter(|command| command.spec.name == "restore");
     let effects = if let Some(Command { database, arguments, .. }) = restored {
         events.push(((b'g', "restore"), *database, arguments[1].clone()));
@@ -146,6 +148,7 @@ pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: 
     } else {
         effects
     };
+
     // Redis adds an element to the other list before it removes it from the first one.
     let is_push = |effect: &&Effect| matches!(effect.change, Change::Push { .. });
     let (pushes, others): (Vec<_>, Vec<_>) = effects.iter().partition(is_push);
@@ -179,6 +182,7 @@ pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: 
             }
         }
     }
+
     for ((_, name), database, key) in
         events.into_iter().filter(|((class, _), ..)| wanted.has(*class))
     {

@@ -203,6 +203,7 @@ pub(crate) fn run(
     work: impl FnOnce(&mut Interpreter, Box<dyn Host>) -> Ran,
 ) -> Result<Reply, Reply> {
     edit.atomically(|edit| {
+        // The host owns the dataset while the script runs, and returns it afterward.
         let mut interpreter = std::mem::take(edit.dataset.interpreter());
         let commands = Commands {
             dataset: std::mem::replace(edit.dataset, Dataset::nowhere()),
@@ -216,11 +217,13 @@ pub(crate) fn run(
             reported: Vec::new(),
         };
         let (result, host) = work(&mut interpreter, Box::new(commands));
+
         let host: Box<dyn Any> = host;
         let commands: Box<Commands> = host.downcast().expect("a script returns its host");
         *edit.dataset = commands.dataset;
         *edit.effects = commands.effects;
         *edit.dataset.interpreter() = interpreter;
+
         if !commands.missing.is_empty() {
             edit.dataset.scope_mut().note_missing(Refusal::MissingKeys(commands.missing));
             return Err(missing_keys());
@@ -333,6 +336,7 @@ impl Commands {
             }
             return reply;
         };
+
         let is_allowed = spec.flags & NOSCRIPT == 0 && spec.group != Group::Script;
         let Ok(mut command) = Command::new(spec, arguments, self.database) else {
             return wrong_count();
@@ -343,7 +347,10 @@ impl Commands {
         if let Some(denial) = self.denial(&command) {
             return Reply::error(denial);
         }
-        self.rules.rights.iter().for_each(|rights| rights.restrict(&mut command));
+        if let Some(rights) = &self.rules.rights {
+            rights.restrict(&mut command);
+        }
+
         if self.rules.only_reads && !spec.only_reads() {
             return only_reads();
         }
@@ -355,15 +362,18 @@ impl Commands {
         {
             return refusal;
         }
+
         if command.first_key().is_none() {
             self.dataset.scope().note_unshardable(self.now.0, spec.name);
         }
         if let Some(resource_limit) = self.rules.resource_limit.filter(|_| spec.may_take_memory()) {
             return resource_limit.refusal();
         }
+        // After its first write, a script is no longer refused for this limit.
         if !spec.is_read() {
             self.rules.resource_limit = None;
         }
+
         // A short script can create long arguments.
         let len_bytes = command.arguments.iter().map(Bytes::len).sum();
         if spec.may_take_memory()
@@ -371,14 +381,17 @@ impl Commands {
         {
             return failure.into();
         }
+
         if self.dataset.is_blocked(&command, self.now) {
             self.dataset.meet_lock();
             return Reply::error("ERR a transaction has locked this key");
         }
+
         self.show(&command.arguments);
         let seed = self.seeds.next_u64();
         let (BlockingResult::Done(mut reply) | BlockingResult::Empty { otherwise: mut reply, .. }) =
             self.dataset.run(self.now, seed, &command, &mut self.effects);
+
         if self.rules.rights.is_some() && !reply.is_error() {
             self.report_flush(spec.name);
         }
@@ -435,13 +448,14 @@ impl Commands {
         if self.rules.rights.as_ref().is_some_and(|rights| !rights.may_run(&name)) {
             return Reply::error("NOPERM the user has no permissions for a command in this script");
         }
+
         match (&name[..], &arguments[1..]) {
             (b"ping", []) => Reply::Status(Bytes::from_static(b"PONG")),
             (b"ping" | b"echo", [text]) => Reply::Bulk(text.clone()),
             (b"time", []) => {
                 let now_us = self.dataset.script_time_us(self.now);
-                let shards = [now_us.div_euclid(1_000_000), now_us.rem_euclid(1_000_000)];
-                Reply::Array(shards.map(|shard| Reply::Bulk(shard.to_string().into())).to_vec())
+                let parts = [now_us.div_euclid(1_000_000), now_us.rem_euclid(1_000_000)];
+                Reply::Array(parts.map(|part| Reply::Bulk(part.to_string().into())).to_vec())
             }
             (b"select", [number]) => match integer(number) {
                 Ok(number) if number == i64::from(self.database) => Reply::OK,
@@ -541,6 +555,7 @@ fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>) -> Command
     if !counts.contains(&rest.len()) {
         return Err(Failure::wrong_count(&format!("script|{name}")));
     }
+
     match name {
         "load" => Ok(load(edit, &rest[0], resource_limit).unwrap_or_else(|error| error)),
         "exists" => Ok(Reply::Array(

@@ -157,11 +157,13 @@ pub(crate) fn store(
     if edit.dataset.stored_script(digest).is_some_and(|value| value[0] >= source as u8) {
         return true;
     }
+
     // The text must not make the entry too long for the changes of its script.
     let is_in_the_way = source == Source::Eval && 2 * text.len() > edit.dataset.entry_len_bytes();
     if text.len() > TEXTS_LEN_MAX_BYTES || is_in_the_way || edit.dataset.scope().is_dry_run() {
         return false;
     }
+
     let scripts = edit.dataset.state().scripts();
     edit.budget().note_steps((LOOKUP_STEPS * scripts.len()) as u64);
     let of_source = scripts.iter().filter_map(|entry| {
@@ -170,6 +172,8 @@ pub(crate) fn store(
     });
     let mut others: Vec<(Digest, u64, usize)> = of_source.collect();
     let mut len_bytes: usize = others.iter().map(|(.., len_bytes)| len_bytes).sum();
+
+    // Without free space, a script must take the place of others.
     let len_max_bytes = if !is_full && edit.dataset.reserve(text.len(), 0) {
         TEXTS_LEN_MAX_BYTES
     } else {
@@ -178,11 +182,13 @@ pub(crate) fn store(
     if text.len() > len_max_bytes {
         return false;
     }
+
     let database = edit.dataset.script_database();
     let fits = |count: usize, len_bytes: usize| {
         count < source.count_max() && len_bytes + text.len() <= len_max_bytes
     };
     if !fits(others.len(), len_bytes) {
+        // The script that was not used for the longest time comes last, and is evicted first.
         let compiled = &edit.dataset.interpreter().scripts;
         others.sort_by_cached_key(|(key, version, _)| {
             std::cmp::Reverse((compiled.last_use(key), *version, *key))
@@ -194,6 +200,7 @@ pub(crate) fn store(
         len_bytes -= evicted_len_bytes;
         edit.make_in(database, Change::Delete { key: Bytes::copy_from_slice(&key) });
     }
+
     let key = Bytes::copy_from_slice(digest);
     let value = [&[source as u8], &text[..]].concat().into();
     edit.make_in(

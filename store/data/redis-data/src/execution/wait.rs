@@ -300,6 +300,7 @@ impl Waiting {
         let mut ready = self.ready_keys(dataset, now, effects);
         let mut served = self.end_groups(dataset, now, effects);
         let mut copies_bytes = 0;
+
         while let Some((database, key)) = ready.pop_front() {
             for queue_key in self.queues_at(database, Some(&key)) {
                 let mut last = 0;
@@ -311,6 +312,7 @@ impl Waiting {
                     if command.is_probe() && wakeups.next().is_none() {
                         continue;
                     }
+
                     // Each reader gets a copy of the new entries or value. Together, the copies are
                     // limited like the replies to one request. Many small ones also need a new
                     // measurement.
@@ -327,6 +329,7 @@ impl Waiting {
                         });
                         continue;
                     }
+
                     let evaluated = if is_full {
                         Evaluated::without_effects(NODE_FULL.clone().into())
                     } else if queue_key.3.is_some() {
@@ -338,6 +341,7 @@ impl Waiting {
                     } else {
                         dataset.evaluate(now, seeds.next_u64(), &command.only_for(&key))
                     };
+
                     match (&evaluated.outcome, &queue_key) {
                         (Outcome::Reply(reply), _) => {
                             copies_bytes += if copies { reply.memory_bytes() } else { 0 }
@@ -347,7 +351,9 @@ impl Waiting {
                         (_, (.., Group::Stream, None)) => continue,
                         _ => unreachable!("the key has elements"),
                     }
+
                     self.leave(client);
+                    // A served command, such as `BLMOVE`, can give elements to further clients.
                     ready.extend(self.ready_keys(dataset, now, &evaluated.effects));
                     served.push(Served { client, evaluated });
                 }

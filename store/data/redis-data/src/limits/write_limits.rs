@@ -125,6 +125,7 @@ impl WriteLimits {
             self.unmeasured_bytes = unmeasured;
             return true;
         }
+
         if self.eviction.is_some_and(|eviction| !eviction.fits(state, more)) {
             return false;
         }
@@ -134,21 +135,25 @@ impl WriteLimits {
             self.unmeasured_bytes = 0;
             return true;
         };
+
         let copies = (ROW_COPIES * copied) as u64;
         let memory_bytes = state.memory_bytes();
         let reusable = self.most_bytes.saturating_sub(memory_bytes);
         let free = (max.saturating_sub(used) + reusable).min(max.saturating_sub(memory_bytes));
+
         let evicts = self.eviction.is_some_and(|eviction| eviction.policy.evicts());
         let added = memory_bytes.saturating_sub(self.before_bytes);
         let all = is_shard.then(|| meter.reserve(0));
         let recent = all.map_or(0, |all| all.grown + all.running.saturating_sub(reserved_bytes));
         let others = SHARDS_FACTOR * recent;
+
         let overdraft = max / OVERDRAFT_SHARE;
         // Evictions keep up with small writes, unless they arrive very fast.
         let is_paced = more < MEASURED_BYTES && recent <= overdraft.max(CACHE_GROWTH_MIN_BYTES);
         let fits = unmeasured + copies + others + (ROW_COPIES * state.unwritten_len_bytes()) as u64
             <= free
             || evicts && added + more + copies + if is_paced { 0 } else { others } <= overdraft;
+
         if fits {
             self.unmeasured_bytes = 0;
             // A request with a reservation reports its growth when it ends. Smaller ones are

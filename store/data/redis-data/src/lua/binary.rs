@@ -114,6 +114,7 @@ fn pack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     let mut format = Format::new(&text);
     let mut out = Vec::new();
     let mut place = 2;
+
     while let Some((option, len)) = format.next()? {
         check_len(out.len())?;
         out.resize(out.len() + format.padding(out.len(), option, len), 0);
@@ -143,11 +144,14 @@ fn pack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
                 let part =
                     value.get(..len).ok_or_else(|| arguments.wrong(place, "string too short"))?;
                 out.extend_from_slice(part);
-                out.extend((option == b's').then_some(0));
+                if option == b's' {
+                    out.push(0);
+                }
             }
             _ => format.control(arguments, option)?,
         }
     }
+
     one(Value::String(lua.create_string(out)?))
 }
 
@@ -171,6 +175,7 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     else {
         return Err(arguments.wrong(3, "offset must be 1 or greater"));
     };
+
     let mut format = Format::new(&text);
     let mut values = Vec::new();
     while let Some((option, mut len)) = format.next()? {
@@ -180,6 +185,7 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
             |len: usize| data.get(position..position.saturating_add(len)).ok_or_else(too_short);
         let bytes = part(len)?;
         let mut number = [0; 8];
+
         match option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
                 let value = integer(bytes, format.is_little, option.is_ascii_lowercase());
@@ -224,6 +230,7 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
         }
         position += len;
     }
+
     values.push(Value::Number((position + 1) as Number));
     Ok(values.into_iter().collect())
 }

@@ -27,6 +27,7 @@ pub(crate) fn table(lua: &Lua) -> mlua::Result<Table> {
     for (name, run) in of_one {
         add(lua, &table, name, move |lua, arguments| one(result(run(bits(lua, arguments, 1)?))))?;
     }
+
     let of_all: [(&'static str, Binary); 3] =
         [("band", |a, b| a & b), ("bor", |a, b| a | b), ("bxor", |a, b| a ^ b)];
     for (name, run) in of_all {
@@ -38,6 +39,7 @@ pub(crate) fn table(lua: &Lua) -> mlua::Result<Table> {
             one(result(all))
         })?;
     }
+
     let shifts: [(&'static str, Binary); 5] = [
         ("lshift", |bits, by| bits << by),
         ("rshift", |bits, by| bits >> by),
@@ -51,6 +53,7 @@ pub(crate) fn table(lua: &Lua) -> mlua::Result<Table> {
             one(result(run(value, bits(lua, arguments, 2)? % u32::BITS)))
         })?;
     }
+
     add(lua, &table, "tohex", |lua, arguments| {
         let value = bits(lua, arguments, 1)?;
         let digits =

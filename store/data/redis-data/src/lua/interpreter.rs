@@ -112,9 +112,11 @@ impl Interpreter {
         let lua = Lua::new_with(libraries, LuaOptions::new().catch_rust_panics(false))?;
         let budget = Arc::new(Budget::new(supervisor));
         budget.limit(&lua)?;
+
         let globals = lua.globals();
         let current = Current::default();
         let protect = globals.raw_get("xpcall")?;
+
         let library = lua.create_table()?;
         library.raw_set("redis", redis_functions::table(&lua, &current)?)?;
         library.raw_set("bit", bits::table(&lua)?)?;
@@ -123,6 +125,7 @@ impl Interpreter {
         library.raw_set("cmsgpack", message_pack::table(&lua)?)?;
         library.raw_set("struct", binary::table(&lua)?)?;
         library.raw_set("os", os(&lua)?)?;
+
         let seed = Arc::new(AtomicU64::new(0));
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name(SANDBOX);
         let native = (pattern::table(&lua)?, natives(&lua, &seed)?);
@@ -131,6 +134,7 @@ impl Interpreter {
         if let Some(registry) = registry {
             registry.add_to(&lua, &libraries)?;
         }
+
         lua.set_memory_limit(MEMORY_MAX_LEN_BYTES)?;
         let locate = libraries.raw_get("locate")?;
         let kept = lua.create_table()?;
@@ -260,12 +264,14 @@ impl Interpreter {
             self.budget.shorten(ALLOWED_STEPS);
             let _ = self.lua.set_memory_limit(limit.min(used_before + ALLOWED_GROWTH_BYTES));
         }
+
         self.json.reset();
         *self.current.get() = Some(Session { host, protocol: Protocol::Resp2 });
         let result = work();
         if has_allowance {
             let _ = self.lua.set_memory_limit(limit);
         }
+
         let Session { host, protocol } =
             self.current.get().take().expect("only this function takes it");
         let reply = match result {
@@ -279,10 +285,12 @@ impl Interpreter {
             // the handler.
             Ok((false, _)) | Err(_) => Err(Stopped::TOO_LARGE),
         };
+
         let reply = self.end().and(reply);
         if has_allowance && reply.is_err() {
             host.exceed_allowance();
         }
+
         if self.lua.used_memory() > used_before + used_before.max(ALLOWED_GROWTH_BYTES) {
             // The next script could use this garbage in addition to its allowance.
             let _ = self.lua.gc_collect();
@@ -345,6 +353,7 @@ impl Interpreter {
                 (limit.len_bytes + COLLECT_LEN_BYTES).min(MEMORY_MAX_LEN_BYTES),
             )?;
         }
+
         let run = || -> mlua::Result<(bool, Value)> {
             body.set_environment(self.libraries.raw_get("globals")?)?;
             let redis: Table = self.globals.raw_get("redis")?;
@@ -360,12 +369,14 @@ impl Interpreter {
             result
         };
         let result = run();
+
         self.end()?;
         self.collect()?;
         let is_too_large = || limit.is_some_and(|limit| self.lua.used_memory() > limit.len_bytes);
         if is_too_large() {
             self.lua.gc_collect()?;
         }
+
         match result {
             Ok((true, _)) if is_too_large() => Err(Stopped::TOO_LARGE),
             Ok((true, _)) => Ok(Ok(())),

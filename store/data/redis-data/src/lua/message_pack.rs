@@ -217,6 +217,7 @@ impl<'a> Reader<'a> {
             return Err(wrong());
         }
         self.budget.spend(1)?;
+
         let tag = self.integer(1)? as u8;
         let number = |value: i64| Value::Number(value as Number);
         Ok(Either::Right(match tag {

@@ -128,6 +128,7 @@ fn named_arguments(lua: &Lua, named: &Table, budget: &Budget) -> Result<NameTabl
     let mut run = None;
     let mut flags = Vec::new();
     let mut description = None;
+
     for pair in named.pairs::<Value, Value>() {
         let (key, value) = pair?;
         let key = match key {
@@ -141,18 +142,23 @@ fn named_arguments(lua: &Lua, named: &Table, budget: &Budget) -> Result<NameTabl
                 );
             }
         };
+
         match &key.as_bytes()[..] {
             b"function_name" => {
-                name = Some(text(lua, value).map_or_else(
-                    || raise("function_name argument given to redis.register_function must be a string"),
-                    Ok,
-                )?);
+                let Some(text) = text(lua, value) else {
+                    return raise(
+                        "function_name argument given to redis.register_function must be a string",
+                    );
+                };
+                name = Some(text);
             }
             b"description" => {
-                description = Some(text(lua, value).map_or_else(
-                    || raise("description argument given to redis.register_function must be a string"),
-                    Ok,
-                )?);
+                let Some(text) = text(lua, value) else {
+                    return raise(
+                        "description argument given to redis.register_function must be a string",
+                    );
+                };
+                description = Some(text);
             }
             b"callback" => match value {
                 Value::Function(function) => run = Some(function),
@@ -173,6 +179,7 @@ fn named_arguments(lua: &Lua, named: &Table, budget: &Budget) -> Result<NameTabl
             _ => return raise("unknown argument given to redis.register_function"),
         }
     }
+
     let Some(name) = name else {
         return raise("redis.register_function must get a function name argument");
     };

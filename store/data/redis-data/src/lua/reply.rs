@@ -203,9 +203,12 @@ impl Converter<'_> {
             && let Value::String(text) = verbatim.raw_get("string")?
         {
             let mut kind = *b"   ";
-            kind.iter_mut().zip(format.as_bytes().iter()).for_each(|(to, from)| *to = *from);
+            for (to, from) in kind.iter_mut().zip(format.as_bytes().iter()) {
+                *to = *from;
+            }
             return Ok(Reply::Verbatim { kind, text: self.text(&text)? });
         }
+
         if let Value::Table(map) = get("map")? {
             let mut pairs = Vec::new();
             for pair in map.pairs::<Value, Value>() {
@@ -221,6 +224,8 @@ impl Converter<'_> {
             }
             return Ok(Reply::Set(members));
         }
+
+        // Any other table is an array, which ends at its first `nil`.
         let mut items = Vec::new();
         for place in 1i64.. {
             let item: Value = table.raw_get(place)?;

@@ -400,13 +400,17 @@ impl ChangeFeed {
         self.polled_at.take_if(|at| now.since(*at) > LINGER);
         let has_clients = self.readers.has_clients();
         self.following.take_if(|following| !has_clients && now.since(following.needed_at) > LINGER);
+
         let is_active = self.is_active();
         let replicas = &mut self.replicas;
         self.held.retain(|to, (poll, since)| {
             let is_due = now.since(*since) >= HOLD;
-            out.extend(is_due.then(|| (*to, respond(poll, replicas))));
+            if is_due {
+                out.push((*to, respond(poll, replicas)));
+            }
             !is_due
         });
+
         for Replica { journal, .. } in replicas.values_mut() {
             while journal.oldest().is_some_and(|at| !is_active || now.since(at) > LINGER) {
                 journal.pop();
@@ -414,6 +418,7 @@ impl ChangeFeed {
         }
         self.journals_len_bytes =
             replicas.values().map(|replica| replica.journal.len_bytes()).sum();
+
         let Some(following) = &mut self.following else { return };
         if has_clients {
             following.needed_at = now;
@@ -432,6 +437,9 @@ impl ChangeFeed {
                     replica.journal.end() < std::mem::replace(&mut shard.sampled, shard.newest);
             }
         }
+
+        // This node may have missed changes of a silent shard, so its clients must drop what they
+        // cache.
         let silent =
             following.shards.values().filter(|shard| now.since(shard.confirmed_at) > SILENCE);
         let mut silent: BTreeSet<GroupId> = silent.map(|shard| shard.keyspace).collect();
@@ -440,7 +448,10 @@ impl ChangeFeed {
         {
             shard.confirmed_at = now;
         }
-        silent.into_iter().for_each(|keyspace| self.readers.invalidate_cached(keyspace));
+        for keyspace in silent {
+            self.readers.invalidate_cached(keyspace);
+        }
+
         following.polled.retain(|to, at| peers.contains(to) && now.since(*at) < REPEAT);
         for to in peers {
             if !following.polled.contains_key(to) {

@@ -94,16 +94,19 @@ impl PeerMessage {
                 let round = reader.varint()?;
                 let after = reader.varint()?;
                 let until = reader.varint()?;
+
                 let version = reader.varint()?;
                 let bits = u16::try_from(reader.varint()?);
                 let bits = bits.map_err(|_| DecodeError::Invalid { field: "notifications" })?;
                 let notifications = Setting { version, value: Notifications::from_bits(bits) };
+
                 let version = reader.varint()?;
                 let value = reader.varint()?;
                 let pause = Setting {
                     version,
                     value: Pause { left_ms: value >> 1, only_writes: value & 1 == 1 },
                 };
+
                 let count = reader.varint()?;
                 let mut counts = Vec::new();
                 for _ in 0..count {
@@ -114,6 +117,7 @@ impl PeerMessage {
                     };
                     counts.push((topic, reader.varint()?));
                 }
+
                 let news =
                     Subscribers { incarnation, round, after, until, notifications, pause, counts };
                 PeerMessage::Subscribers(news)

@@ -205,7 +205,9 @@ impl<R: Read> Reader<R> {
                     expires_at_ms = Some(i64::from(i32::from_le_bytes(self.input.array()?)) * 1000);
                 }
                 record::IDLE => self.input.pass_lengths(1)?,
-                record::FREQUENCY => drop(self.input.u8()?),
+                record::FREQUENCY => {
+                    self.input.u8()?;
+                }
                 record::SLOT => self.input.pass_lengths(3)?,
                 record::VALKEY_SLOT_IMPORT if self.format == Format::Valkey => {
                     return Err(ReadError::SlotsMoving);
@@ -222,6 +224,7 @@ impl<R: Read> Reader<R> {
                     });
                 }
                 record::END => return self.end().map(|()| None),
+                // Any other byte is the type of a value, and begins a key.
                 packing => {
                     let name = self.input.string()?;
                     let kind = self.begin(packing, &name)?;
@@ -304,6 +307,7 @@ impl<R: Read> Reader<R> {
             }
             _ => return Err(self.input.damaged(UNKNOWN_TYPE)),
         };
+
         self.left = if is_counted { self.input.length()? } else { 1 };
         self.packing = packing;
         Ok(kind)
@@ -319,6 +323,7 @@ impl<R: Read> Reader<R> {
             }
             return Ok(());
         }
+
         let part = match self.packing {
             value::TEXT => Part::String(input.string()?),
             value::LIST | value::SET => Part::Element(input.string()?),
@@ -361,6 +366,7 @@ impl<R: Read> Reader<R> {
             value::LIST_LISTPACKS if input.length()? == PLAIN => Part::Element(input.string()?),
             _ => return self.read_pack(),
         };
+
         self.parts.push_back(Item::Part(part));
         Ok(())
     }

@@ -117,6 +117,7 @@ pub fn rest<R: Read>(
         length_pair(input)?;
         (last_deleted, added) = (length_pair(input)?, input.length()?);
     }
+
     let mut commands = Vec::new();
     if len == 0 {
         // There is no other way to create an empty stream.
@@ -126,6 +127,7 @@ pub fn rest<R: Read>(
                 .concat(),
         );
     }
+
     let set_counters = |Progress { last, added }| {
         let counters = [
             arg("ENTRIESADDED"),
@@ -135,16 +137,21 @@ pub fn rest<R: Read>(
         ];
         [&[arg("XSETID"), key.clone(), shown(last)], &counters[..]].concat()
     };
+
     let mut groups = Vec::new();
     let own = Progress { last, added: counter(added) };
     let mut highest = own;
     for _ in 0..input.length()? {
         group(input, packing, key, &mut highest, &mut groups)?;
     }
+
     // A group can be ahead of its stream, but cannot be created so.
     commands.push(set_counters(highest));
     commands.append(&mut groups);
-    commands.extend((highest != own).then(|| set_counters(own)));
+    if highest != own {
+        commands.push(set_counters(own));
+    }
+
     if packing >= value::STREAM_4 {
         skip_producers(input)?;
     }
@@ -200,6 +207,7 @@ fn group<R: Read>(
         create.extend([arg("ENTRIESREAD"), read.to_string().into()]);
     }
     commands.push(create);
+
     let mut pending = BTreeMap::new();
     for _ in 0..input.length()? {
         let id: [u8; 16] = input.array()?;
@@ -214,10 +222,12 @@ fn group<R: Read>(
         highest.last = highest.last.max(id);
         Ok((shown(id), at_ms, deliveries))
     };
+
     for _ in 0..input.length()? {
         let consumer = input.string()?;
         let who = [key.clone(), name.clone(), consumer];
         commands.push([&[arg("XGROUP"), arg("CREATECONSUMER")], &who[..]].concat());
+        // The times of the consumer are skipped.
         input.array::<8>()?;
         if packing >= value::STREAM_3 {
             input.array::<8>()?;
@@ -234,6 +244,7 @@ fn group<R: Read>(
             commands.push([&[arg("XCLAIM")], &who[..], &[arg("0"), id], &options, &end].concat());
         }
     }
+
     if packing >= value::STREAM_5 {
         for _ in 0..input.length()? {
             let (id, _, deliveries) = next_pending(input)?;

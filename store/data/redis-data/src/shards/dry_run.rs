@@ -168,10 +168,10 @@ impl Dataset {
             .evaluate_transaction(now, input.seed, &of(&input.values))
             .outcome
             .of_transaction()?;
-        restored
-            .into_iter()
-            .find(Reply::is_error)
-            .map_or(Ok(()), |error| Err(Refusal::Error(error)))?;
+        if let Some(error) = restored.into_iter().find(Reply::is_error) {
+            return Err(Refusal::Error(error));
+        }
+
         self.begin_entry();
         let published = self.published().count();
         let keys = known_keys(input);
@@ -185,10 +185,15 @@ impl Dataset {
             .map(|evaluated| changed_keys(&evaluated.effects))
             .unwrap_or_default();
         let of_clients = changed.iter().filter(|(database, _)| *database < self.databases());
-        of_clients.for_each(|(database, key)| self.scope().note_use(*database, key));
+        for (database, key) in of_clients {
+            self.scope().note_use(*database, key);
+        }
+
         let has_guessed = self.scope().is_guessing();
         let keys = *self.scope_mut().dry_run().take().expect("it was set above");
-        self.take_missing().map_or(Ok(()), Err)?;
+        if let Some(refusal) = self.take_missing() {
+            return Err(refusal);
+        }
         if has_guessed {
             return Err(lacking(keys, clock));
         }

@@ -208,10 +208,12 @@ impl Dataset {
                 || command.rights.is_some();
             return (!needs_value).then(|| self.call(now, seed, command));
         }
+
         let replaced = replaced_key(command).map(|key| (command.database, key.clone()));
         if let Some(key) = replaced.filter(|key| self.scope().is_large(key)) {
             return Some(self.replace_large(now, seed, command, &key, effects));
         }
+
         let mut run = |part: &Command| reply_of(self.run(now, seed, part, effects));
         match Division::of(command)? {
             Division::EachKey(width) => {
@@ -241,6 +243,7 @@ impl Dataset {
                 match element.decide(&found) {
                     MoveDecision::Reply(reply) => Some(reply),
                     MoveDecision::Write(changes) => {
+                        // Each change is made. The reply is that of the first one.
                         changes.iter().map(run).reduce(|first, _| first)
                     }
                 }

@@ -94,6 +94,7 @@ impl<'a> Query<'a> {
         let is_search = matches!(form, Form::Search { .. });
         let mut is_at_member = false;
         let mut is_at_position = false;
+
         while let Some(name) = args.first() {
             let is_box = matches!(self.shape, Some(Shape::Box { .. }));
             let is_circle = matches!(self.shape, Some(Shape::Circle { .. }));

@@ -116,6 +116,7 @@ impl Rules {
             shards: None,
         };
         let mut best = None;
+
         while let Some(option) = args.next() {
             let value = args.next().ok_or(Failure::SYNTAX)?;
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
@@ -145,6 +146,7 @@ impl Rules {
                 () => return Err(Failure::SYNTAX),
             }
         }
+
         if rules.shards.is_some() && rules.ties == Ties::Time {
             return Err(Failure::fixed(
                 "ERR a leaderboard with SHARDS must have TIES member (docs/reference/limits.md)",

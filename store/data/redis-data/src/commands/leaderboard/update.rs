@@ -281,9 +281,11 @@ fn changes(
     if turns.is_empty() {
         return Ok(changes);
     }
+
     let moment = moment(rules.best, view.now);
     let name = |player: &Bytes| match rules.ties {
         Ties::Member => player.clone(),
+        // Equal scores are sorted by name, so a name that begins with the time sorts them by time.
         Ties::Time => [&moment[..], player].concat().into(),
     };
     let mut scores: Vec<_> =
@@ -294,8 +296,10 @@ fn changes(
         }
         _ => Change::PutScores { key: key.clone(), scores },
     });
+
     let mut keys = vec![key.clone()];
     if rules.ties == Ties::Time {
+        // The old names of these players begin with an earlier time.
         let old = turns.keys().filter_map(|player| standing.stored(player));
         let members: Vec<Bytes> = old
             .filter(|stored| !stored.starts_with(&moment))
@@ -307,6 +311,7 @@ fn changes(
         keys.push(times_key(&key));
         changes.push(Change::PutFields { key: times_key(&key), pairs });
     }
+
     if standing.scores.is_none() {
         // Past seasons are deleted when there are too many.
         let last = rules.period.season(view.calendar(), -i64::from(rules.keep));
@@ -315,9 +320,9 @@ fn changes(
         } else {
             last?.ends_s.map(|end_s| end_s * MS - view.dataset.ahead_ms())
         };
-        changes.extend(at_ms.into_iter().flat_map(|at_ms| {
-            std::mem::take(&mut keys).into_iter().map(move |key| Change::ExpireAt { key, at_ms })
-        }));
+        if let Some(at_ms) = at_ms {
+            changes.extend(keys.into_iter().map(|key| Change::ExpireAt { key, at_ms }));
+        }
     }
     Ok(changes)
 }

@@ -127,6 +127,7 @@ impl<'a> Combination<'a> {
         if number > arguments.len() - 1 {
             return Err(Failure::SYNTAX);
         }
+
         let (keys, mut rest) = arguments[1..].split_at(number);
         let sources = keys.iter().map(|key| Ok((Source::of(view, key)?, whole(1))));
         let sources = sources.collect::<Result<Vec<_>, Failure>>()?;
@@ -140,6 +141,7 @@ impl<'a> Combination<'a> {
             with_scores: false,
             limit,
         };
+
         let takes_weights = operation != Operation::Diff && usage != Variant::Count;
         while let [arg, behind @ ..] = rest {
             rest = match behind {
@@ -164,6 +166,7 @@ impl<'a> Combination<'a> {
                 _ => return Err(Failure::SYNTAX),
             };
         }
+
         if operation != Operation::Diff {
             // The order of additions matters for the last digits.
             found.sources.sort_by_key(|(source, _)| source.len());

@@ -120,6 +120,7 @@ impl<'a> RangeArgs<'a> {
         let mut offset = 0;
         let mut limit = -1;
         let mut at = 2;
+
         while let Some(arg) = arguments.get(at) {
             match () {
                 () if is(arg, "withscores") && !given.stores => with_scores = true,
@@ -134,6 +135,7 @@ impl<'a> RangeArgs<'a> {
             }
             at += 1;
         }
+
         let by = by.unwrap_or(RangeKind::Rank);
         let from_end = from_end.unwrap_or(false);
         if limit != -1 && by == RangeKind::Rank {
@@ -146,8 +148,10 @@ impl<'a> RangeArgs<'a> {
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
             ));
         }
+
         let first = &arguments[0];
         let second = &arguments[1];
+        // With `REV`, a range of scores or names is given from high to low.
         let is_turned = from_end && by != RangeKind::Rank;
         let (low, high) = if is_turned { (second, first) } else { (first, second) };
         Ok(RangeArgs {

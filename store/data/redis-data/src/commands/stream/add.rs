@@ -44,6 +44,7 @@ impl<'a> Options<'a> {
         let mut options = Options::default();
         let mut at = 2;
         let mut limit = None;
+
         while let Some(arg) = arguments.get(at) {
             let more = &arguments[at + 1..];
             match more {
@@ -95,6 +96,7 @@ impl<'a> Options<'a> {
             }
             at += 1;
         }
+
         options.limit(limit, adds)?;
         Ok(options)
     }
@@ -209,21 +211,25 @@ pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {
     if id == NewId::Given(StreamId::MIN) {
         return Err(Failure::fixed("ERR The ID specified in XADD must be greater than 0-0"));
     }
+
     let key = edit.argument(1).clone();
     let stream = edit.view().stream(&key)?;
     if stream.is_none() && options.must_exist {
         return Ok(Reply::Null);
     }
+
     let at_ms = edit.now.0;
     let named = |(producer, name): (&Bytes, Option<&Bytes>)| {
         (producer.clone(), name.cloned().unwrap_or_else(|| content_name(pairs)))
     };
     let message = options.idempotence.map(named);
+    // A repeated message gets the id of its first attempt, and adds nothing.
     if let Some((stream, (producer, message))) = stream.zip(message.as_ref())
         && let Some(id) = stream.receipt(producer, message, at_ms)
     {
         return Ok(shown_id(id));
     }
+
     let last = stream.map_or(StreamId::MIN, |stream| stream.counters().last);
     if last == StreamId::MAX {
         return Err(Failure::fixed(
@@ -234,6 +240,7 @@ pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {
     let id = next_id(last, id, now_ms).ok_or(Failure::fixed(
         "ERR The ID specified in XADD is equal or smaller than the target stream top item",
     ))?;
+
     let references = options.references.unwrap_or_default();
     let add = |edit: &mut Edit<'_>| {
         let change = StreamChange::Add { id, pairs: pairs.to_vec() };
@@ -243,7 +250,9 @@ pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {
                 StreamChange::Remember { producer, receipt: Receipt { message, id, at_ms } };
             edit.make(Change::Stream { key: key.clone(), change });
         }
-        options.trim.map(|trim| delete::trim(edit, &key, &trim, references)).transpose()?;
+        if let Some(trim) = options.trim {
+            delete::trim(edit, &key, &trim, references)?;
+        }
         Ok(shown_id(id))
     };
     if references == References::Keep { add(edit) } else { edit.atomically(add) }
@@ -298,6 +307,7 @@ pub(crate) fn xsetid(edit: &mut Edit<'_>) -> CommandResult {
             () => return Err(Failure::SYNTAX),
         }
     }
+
     let key = edit.argument(1).clone();
     let view = edit.view();
     let stream = view.stream(&key)?.ok_or(Failure::NO_SUCH_KEY)?;
@@ -318,6 +328,7 @@ pub(crate) fn xsetid(edit: &mut Edit<'_>) -> CommandResult {
             "ERR The entries_added specified in XSETID is smaller than the target stream length",
         ));
     }
+
     let last_deleted = if last_deleted == StreamId::MIN { old.last_deleted } else { last_deleted };
     let counters = StreamCounters { last, last_deleted, added: added.unwrap_or(old.added) };
     edit.make(Change::Stream { key, change: StreamChange::SetCounters(counters) });

@@ -120,6 +120,7 @@ impl Options {
                 || Failure::made(format!("ERR Invalid {option} option argument for XCLAIM"));
             parse_integer(text).ok_or_else(invalid)
         };
+
         let mut at = 0;
         while let Some(arg) = args.get(at) {
             at += 1;
@@ -146,6 +147,7 @@ impl Options {
                 _ => return Err(naming(["ERR Unrecognized XCLAIM option '", "'", ""], [arg, b""])),
             }
         }
+
         // A time in the future, or before 1970, counts as now.
         options.delivered_ms = options.delivered_ms.filter(|at_ms| (0..=now_ms).contains(at_ms));
         Ok(options)
@@ -173,10 +175,12 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> CommandResult {
     let now_ms = edit.now.0;
     let options =
         Options::parse(&edit.arguments[5 + ids.len()..], now_ms, edit.dataset.ahead_ms())?;
+
     let old = group.position();
     let position = (options.last > old.last).then_some(GroupPosition { last: options.last, ..old });
     let mut claims = Claims::new(edit.budget(), stream, options.only_ids);
     let mut claimed = std::collections::BTreeMap::new();
+
     for id in ids {
         charge_delivery(edit.budget(), edit.argument(3))?;
         // An id can occur twice.
@@ -185,9 +189,13 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> CommandResult {
             .copied()
             .or_else(|| group.pending(id).map(|entry| (entry.delivered_ms, entry.deliveries)));
         if stream.get(id).is_none() && !(options.keeps_deleted && id <= stream.counters().last) {
-            claims.gone.extend(known.map(|_| id));
+            // The entry was deleted from the stream, so it stops being pending.
+            if known.is_some() {
+                claims.gone.push(id);
+            }
             continue;
         }
+
         let is_idle = |(at_ms, _)| least_ms == 0 || now_ms.saturating_sub(at_ms) >= least_ms;
         let deliveries = match known {
             Some(known) if !is_idle(known) => continue,
@@ -196,12 +204,14 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> CommandResult {
             None if options.creates => 1,
             None => continue,
         };
+
         let more = u64::from(!options.only_ids);
         let deliveries = options.deliveries.unwrap_or(counted_on(deliveries, more));
         let delivered_ms = options.delivered_ms.unwrap_or(now_ms);
         claimed.insert(id, (delivered_ms, deliveries));
         claims.claim(id, delivered_ms, deliveries)?;
     }
+
     let (entries, gone, replies) = claims.end();
     apply(edit, position, old, entries, gone)?;
     Ok(Reply::Array(replies))
@@ -224,12 +234,14 @@ pub(crate) fn xautoclaim(edit: &mut Edit<'_>) -> CommandResult {
             return Err(Failure::SYNTAX);
         }
     }
+
     let (stream, group) = found(edit)?;
     let now_ms = edit.now.0;
     let old = group.position();
     let mut claims = Claims::new(edit.budget(), stream, only_ids);
     let mut pending = group.pending_from(first);
     let mut seen = 0;
+
     while seen < count.saturating_mul(SEEN_FOR_EACH)
         && claims.entries.len() + claims.gone.len() < count
         && let Some(PendingEntry { id, delivered_ms, deliveries, .. }) = pending.next()
@@ -242,6 +254,7 @@ pub(crate) fn xautoclaim(edit: &mut Edit<'_>) -> CommandResult {
             claims.claim(*id, now_ms, counted_on(*deliveries, u64::from(!only_ids)))?;
         }
     }
+
     let next = pending.next().map_or(StreamId::MIN, |entry| entry.id);
     drop(pending);
     let (entries, gone, replies) = claims.end();

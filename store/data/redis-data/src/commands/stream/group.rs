@@ -94,12 +94,14 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
     if name == "help" {
         return Ok(Reply::Array(HELP.iter().map(|line| Reply::Status((*line).into())).collect()));
     }
+
     let takes_options = ["create", "setid"].contains(&name);
     let mut options = if takes_options {
         Options::parse(edit.arguments, name == "create")?
     } else {
         Options { creates_stream: false, read: None }
     };
+
     let key = edit.argument(2).clone();
     let group = edit.argument(3).clone();
     let view = edit.view();
@@ -107,6 +109,8 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
     if stream.is_none() && !options.creates_stream {
         return Err(NO_STREAM);
     }
+
+    // A group cannot have read more entries than the stream ever had.
     options.read =
         options.read.map(|read| read.min(stream.map_or(0, |stream| stream.counters().added)));
     let known = stream.and_then(|stream| stream.group(&group));
@@ -116,6 +120,7 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
             [&group, &key],
         ));
     }
+
     match name {
         "create" => create(edit, &key, &group, &options),
         "setid" => {

@@ -148,6 +148,7 @@ fn all_of_group(
     let names =
         pending_from(view.budget(), group, StreamId::MIN).map(|entry| entry.consumer.len()).sum();
     view.budget().sort(pending, names)?;
+
     let mut by_consumer = group.pending_by_consumer();
     let unix_ms = |at_ms: i64| Reply::Integer(at_ms.saturating_add(view.dataset.ahead_ms()));
     let delivery = |entry: &PendingEntry| {
@@ -157,6 +158,7 @@ fn all_of_group(
         let who = [shown_id(entry.id), Reply::Bulk(entry.consumer.clone())];
         Reply::Array(who.into_iter().chain(delivery(entry)).collect())
     });
+
     let consumers = group.consumers().map(|(name, consumer)| {
         let theirs = by_consumer.remove(name).unwrap_or_default().into_iter().take(count);
         let pending = theirs.map(|entry| {
@@ -170,6 +172,7 @@ fn all_of_group(
             ("pending", Reply::Array(pending.collect())),
         ])
     });
+
     let position = group.position();
     Ok(map([
         ("name", Reply::Bulk(name.clone())),

@@ -45,6 +45,7 @@ pub(crate) fn xpending(view: &View<'_>) -> CommandResult {
     if view.count() != 3 && !(6..=9).contains(&view.count()) {
         return Err(Failure::SYNTAX);
     }
+
     let mut range = None;
     if view.count() > 3 {
         let mut at = 3;
@@ -61,6 +62,7 @@ pub(crate) fn xpending(view: &View<'_>) -> CommandResult {
         let last = end(view.argument(at + 1))?;
         range = Some((idle_ms, first, last, count, view.arguments.get(at + 3)));
     }
+
     let key = view.argument(1);
     let name = view.argument(2);
     let group = view.stream(key)?.and_then(|stream| stream.group(name));
@@ -69,6 +71,7 @@ pub(crate) fn xpending(view: &View<'_>) -> CommandResult {
         view.budget().allocate_elements(4 * group.consumers().len())?;
         return Ok(summary(group));
     };
+
     let idle = |entry: &PendingEntry| view.now.0.saturating_sub(entry.delivered_ms);
     let entries = pending_from(view.budget(), group, first).take_while(|entry| entry.id <= last);
     let entries = entries.filter(|entry| consumer.is_none_or(|name| *name == entry.consumer));

@@ -46,6 +46,7 @@ impl<'a> ReadArguments<'a> {
         let mut group = None;
         let mut acknowledges = false;
         let mut at = 1;
+
         while let Some(arg) = arguments.get(at) {
             match &arguments[at + 1..] {
                 [value, ..] if is(arg, "block") => (block, at) = (Some(timeout(value)?), at + 1),
@@ -82,6 +83,7 @@ impl<'a> ReadArguments<'a> {
             }
             at += 1;
         }
+        // `STREAMS` is missing.
         Err(Failure::SYNTAX)
     }
 }

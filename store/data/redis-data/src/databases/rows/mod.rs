@@ -96,23 +96,26 @@ pub(crate) fn stage(
     let granted = pages.begin(sizes);
     let mut capacity = granted;
     let generation = pages.generation();
-    databases.iter_mut().for_each(|database| database.keys_mut().carry(generation, &mut capacity));
+    for database in databases.iter_mut() {
+        database.keys_mut().carry(generation, &mut capacity);
+    }
+
     // A generation begins after many deletes, and visits all keys. So it also defragments the
     // memory.
     let defragments = pages.needs_older();
     let mut writer = Writer::new(pages, batch);
     for database in databases.iter_mut() {
         let incarnation = database.keys().incarnation();
-        database
-            .keys_mut()
-            .take_gone()
-            .for_each(|key| writer.put(Kind::KeyGone, incarnation, &key, None));
+        for key in database.keys_mut().take_gone() {
+            writer.put(Kind::KeyGone, incarnation, &key, None);
+        }
         database.keys_mut().save(generation, |body| {
             if defragments {
                 body.reallocate();
             }
             let opened = body.open();
             writer.put_key(incarnation, opened.name, |out| put_entry(opened, out));
+
             let Some(parts) = body.parts_mut() else { return true };
             let incarnation = parts.incarnation();
             // Otherwise, the parts of a collection that changes all the time would never be written
@@ -123,12 +126,16 @@ pub(crate) fn stage(
         });
     }
     writer.end();
+
     let is_complete = databases.iter().all(|database| database.keys().left() == 0);
     pages.end(is_complete, granted - capacity, sizes.memory_bytes, batch);
+
     let mut row = vec![FORMAT];
     row.put_varint(next.0);
     row.put_varint(databases.len() as u64);
-    databases.iter().for_each(|database| row.put_varint(database.keys().incarnation().0));
+    for database in databases.iter() {
+        row.put_varint(database.keys().incarnation().0);
+    }
     pages.put(&mut row);
     row.put_varint(hash_seed.0);
     batch.put(DATASET, Bytes::from_static(DATASET_KEY), row.into());

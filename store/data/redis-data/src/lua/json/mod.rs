@@ -157,6 +157,7 @@ fn add_settings(lua: &Lua, table: &Table, shared: &Shared) -> mlua::Result<()> {
             one(Value::Number(*field as Number))
         })?;
     }
+
     let settings = shared.clone();
     add(lua, table, "encode_sparse_array", move |lua, arguments| {
         let sparse = &mut settings.0.hold().sparse;
@@ -166,6 +167,7 @@ fn add_settings(lua: &Lua, table: &Table, shared: &Shared) -> mlua::Result<()> {
         let numbers = [sparse.ratio, sparse.safe].map(|number| Value::Number(number as Number));
         Ok([Value::Boolean(sparse.is_object)].into_iter().chain(numbers).collect())
     })?;
+
     let settings = shared.clone();
     add(lua, table, "encode_invalid_numbers", move |lua, arguments| {
         let invalid = &mut settings.0.hold().invalid;
@@ -182,12 +184,14 @@ fn add_settings(lua: &Lua, table: &Table, shared: &Shared) -> mlua::Result<()> {
             other => Value::Boolean(*other == Invalid::Text),
         })
     })?;
+
     let settings = shared.clone();
     add(lua, table, "decode_invalid_numbers", move |_, arguments| {
         let accepts = &mut settings.0.hold().accepts_invalid;
         *accepts = flag(arguments.all.first()).unwrap_or(*accepts);
         one(Value::Boolean(*accepts))
     })?;
+
     // The buffer is never kept, and nobody can see that.
     add(lua, table, "encode_keep_buffer", |_, arguments| keep_buffer(arguments))
 }

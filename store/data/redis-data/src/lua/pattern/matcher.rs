@@ -221,6 +221,7 @@ impl Attempt<'_> {
                 return Ok(Some(at));
             }
             pattern.touch(1)?;
+
             let next = pattern.item(item + 1);
             match (pattern.item(item), next) {
                 (b'(', b')') => return self.open(at, item + 2, End::Position),

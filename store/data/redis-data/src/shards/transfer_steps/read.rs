@@ -121,6 +121,7 @@ impl Export {
         if *database == dataset.script_database() && !self.target.has_leader {
             return true;
         }
+
         let was_incompatible = self.incompatible_keys.remove(key).is_some();
         let mut held = dataset.get(*database, name);
         if let Some(found) = held
@@ -128,9 +129,13 @@ impl Export {
         {
             self.incompatible_keys.insert(key.clone(), found.expires_at_ms.is_some());
             let incompatible = IncompatibleKey { database: *database, key: name.clone(), obstacle };
-            self.next.incompatible_keys.extend((!was_incompatible).then_some(incompatible));
+            if !was_incompatible {
+                self.next.incompatible_keys.push(incompatible);
+            }
             held = None;
         }
+
+        // The target lacks a key that was incompatible, so it needs the whole value.
         let names =
             held.filter(|_| !was_incompatible).and_then(|held| self.only_elements(held, changed));
         let mut changes = Vec::new();
@@ -148,9 +153,12 @@ impl Export {
             (None, _) => {
                 bug!(EXPORT_SKIPS_DELETES, return true);
                 let can_exist = *database < dataset.databases() || self.target.has_leader;
-                changes.extend(can_exist.then(|| Change::Delete { key: name.clone() }));
+                if can_exist {
+                    changes.push(Change::Delete { key: name.clone() });
+                }
             }
         }
+
         for mut change in changes {
             pieces::shift(&mut change, now.0.saturating_neg());
             let effect = Effect { database: *database, change };

@@ -118,11 +118,14 @@ impl Groups {
             self.all.insert(Bytes::copy_from_slice(name), group);
             return Some(Before::NoGroup);
         };
+
+        // The totals lose the old state of the group here, and get the new one at the end.
         self.digest = self.digest.wrapping_sub(group.digest(name));
         self.memory_bytes -= group.memory_bytes(name);
         if *change == GroupChange::Remove {
             return self.remove(name).map(Before::Group);
         }
+
         let before = match change {
             GroupChange::SetPosition(position) => {
                 Some(Before::Position(group.set_position(*position)))
@@ -154,6 +157,7 @@ impl Groups {
             }
             GroupChange::Remove => unreachable!("it was removed above"),
         };
+
         self.digest = self.digest.wrapping_add(group.digest(name));
         self.memory_bytes += group.memory_bytes(name);
         before
@@ -175,9 +179,11 @@ impl Groups {
             self.all.insert(name.clone(), *group);
             return;
         }
+
         let group = self.all.get_mut(name).expect("the group that was changed exists");
         self.digest = self.digest.wrapping_sub(group.digest(name));
         self.memory_bytes -= group.memory_bytes(name);
+
         match before {
             Before::NoGroup => {
                 self.next = group.number;
@@ -185,7 +191,9 @@ impl Groups {
                 return;
             }
             Before::Group(_) => unreachable!("it was restored above"),
-            Before::Position(position) => drop(group.set_position(position)),
+            Before::Position(position) => {
+                group.set_position(position);
+            }
             Before::Delivered { consumer, times, position, entries } => {
                 for (id, old) in entries.into_iter().rev() {
                     match old {
@@ -200,12 +208,15 @@ impl Groups {
                 }
             }
             Before::Pending(gone, consumer) => {
-                consumer.into_iter().for_each(|(name, times)| {
-                    let _ = group.see(&name, times);
-                });
-                gone.into_iter().for_each(|entry| drop(group.set_pending(entry)));
+                if let Some((name, times)) = consumer {
+                    group.see(&name, times);
+                }
+                for entry in gone {
+                    group.set_pending(entry);
+                }
             }
         }
+
         self.digest = self.digest.wrapping_add(group.digest(name));
         self.memory_bytes += group.memory_bytes(name);
     }
