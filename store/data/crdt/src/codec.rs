@@ -62,7 +62,9 @@ impl Encoder {
             Delta::Deleted { key, upto } => {
                 self.out.put_u8(DELETED);
                 self.put_key(key);
-                upto.iter().for_each(|stamp| self.put_stamp(*stamp));
+                for stamp in upto {
+                    self.put_stamp(*stamp);
+                }
             }
             Delta::Register { id, register } => {
                 self.out.put_u8(REGISTER);
@@ -73,6 +75,7 @@ impl Encoder {
                 if register.value == Value::Absent {
                     self.put_stamp(register.removed);
                 }
+
                 self.out.put_varint(register.shares.len() as u64);
                 for share in &register.shares {
                     self.put_stamp(share.since);
@@ -87,6 +90,7 @@ impl Encoder {
                         put_value(&mut self.out, &removal.amount);
                     }
                 }
+
                 if register.replaces_key {
                     let upto = [register.deletes_upto(); Kind::ALL.len()];
                     self.put(&Delta::Deleted { key: id.key.clone(), upto });

@@ -199,7 +199,9 @@ impl MergedData {
     /// # Errors
     /// [`TableError`] if they are damaged. Nothing changed.
     pub fn restore_rows(&mut self, rows: &Bytes) -> Result<(), TableError> {
-        self.decode_rows(rows)?.into_iter().for_each(|delta| self.registers.restore(delta));
+        for delta in self.decode_rows(rows)? {
+            self.registers.restore(delta);
+        }
         Ok(())
     }
 
@@ -315,12 +317,15 @@ impl MergedData {
         let mut replies = Vec::with_capacity(commands.len());
         let mut len_bytes = 0;
         let steps = self.dataset().steps();
+        let is_in_transaction = max_bytes == usize::MAX;
+
         for command in commands {
             let work = usize::try_from(self.dataset().steps() - steps).unwrap_or(usize::MAX);
             if len_bytes.max(work.saturating_mul(16)) > max_bytes && command.spec().may_be_costly()
             {
                 break;
             }
+
             let reply = if let Some(refusal) = refusal(command, self.terms) {
                 refusal
             } else if command.spec().group == Group::Script {
@@ -334,18 +339,22 @@ impl MergedData {
             } else if command.spec().is_read() {
                 let reply = self.dataset().read(UnixMs(unix_ms), seeds.next_u64(), command);
                 let is_long = len_bytes + reply.len_bytes() > SHORT_LEN_BYTES;
-                let checked =
-                    is_long.then(|| self.dataset().check_replies(len_bytes + reply.memory_bytes()));
-                checked.and_then(Result::err).unwrap_or(reply)
-            } else if max_bytes < usize::MAX
+                if is_long
+                    && let Err(refusal) =
+                        self.dataset().check_replies(len_bytes + reply.memory_bytes())
+                {
+                    refusal
+                } else {
+                    reply
+                }
+            } else if !is_in_transaction
                 && self.has_too_many_tombstones(std::slice::from_ref(command))
             {
                 Reply::error(TOO_MANY_TOMBSTONES)
-            } else if max_bytes < usize::MAX && self.exceeds_quota(std::slice::from_ref(command)) {
+            } else if !is_in_transaction && self.exceeds_quota(std::slice::from_ref(command)) {
                 // A transaction was checked as a whole.
                 ResourceLimit::Memory.refusal()
             } else {
-                let is_in_transaction = max_bytes == usize::MAX;
                 self.write(
                     UnixMs(unix_ms),
                     seeds.next_u64(),
@@ -354,9 +363,12 @@ impl MergedData {
                     &mut update,
                 )?
             };
+
             len_bytes += reply.len_bytes();
             replies.push(reply);
         }
+
+        // A cache evicts in the same update that has added data.
         if !update.is_empty() {
             self.evict_into(UnixMs(unix_ms), seeds.next_u64(), &mut update)?;
         }
@@ -420,13 +432,17 @@ impl MergedData {
                 update.remove_seen(&mut self.registers, key, false)?;
             }
         }
+
         let dataset = self.registers.dataset_mut();
         if !dataset.must_evict() {
             return Ok(());
         }
+
+        // The dataset only chooses the keys. The update removes them, on all replicas alike.
         dataset.record();
         let effects = dataset.tentatively(|dataset| dataset.evict(now, seed, EVICTED_MAX));
         dataset.stop_recording();
+
         for effect in effects {
             // The rest of the update is for the names of the removed writes.
             let Some(name) =
@@ -434,12 +450,15 @@ impl MergedData {
             else {
                 break;
             };
+
             let key = Key::new(effect.database, name);
             let expires = self
                 .dataset()
                 .get(key.database, name)
                 .is_some_and(|held| held.expires_at_ms.is_some());
-            self.expiring.extend(expires.then(|| (update.stamp(), key.clone())));
+            if expires {
+                self.expiring.push_back((update.stamp(), key.clone()));
+            }
             update.remove_seen(&mut self.registers, key, expires)?;
             self.registers.dataset_mut().notify(None, &[effect]);
             self.evicted += 1;
@@ -511,6 +530,7 @@ impl MergedData {
         } else if self.exceeds_quota(commands) {
             return Some(ResourceLimit::Memory.transaction_refusal());
         }
+
         let may_exceed =
             commands.len() > 1024 || commands.iter().any(|command| command.spec().may_be_costly());
         may_exceed
@@ -613,7 +633,9 @@ impl MergedData {
         version: &VersionVector,
     ) -> Result<(), TableError> {
         let mut data = self.emptied();
-        rows.iter().try_for_each(|rows| data.merge_rows(tables, rows))?;
+        for rows in rows {
+            data.merge_rows(tables, rows)?;
+        }
         data.registers.take_place_of(&self.registers, tables, version)?;
         *self = data;
         Ok(())
@@ -721,12 +743,15 @@ impl MergedData {
     }
 
     fn begin<'a>(&self, tables: &'a dyn Read, dot: Dot, unix_ms: i64) -> UpdateBuilder<'a> {
+        // The clock advances only in `end`, if the update has written something.
         let timestamp = Timestamp { time: self.clock.clone().next(unix_ms), replica: dot.replica };
         UpdateBuilder::new(tables, Stamp { timestamp, sequence: dot.sequence, position: 0 })
     }
 
     fn end(&mut self, update: UpdateBuilder<'_>) -> Option<Update> {
-        update.finish().inspect(|update| self.clock.observe(update.time))
+        let update = update.finish()?;
+        self.clock.observe(update.time);
+        Some(update)
     }
 
     /// Evaluates a command that can write, and adds its deltas to the update.
@@ -742,6 +767,7 @@ impl MergedData {
             Ok(by_name) => by_name,
             Err(refusal) => return Ok(refusal),
         };
+
         if by_name.as_ref().is_some_and(|named| {
             update.len_bytes() + update_len_bytes(named) > UPDATE_LEN_MAX_BYTES
         }) {
@@ -750,6 +776,8 @@ impl MergedData {
                  smaller range",
             ));
         }
+
+        // A transaction was checked as a whole.
         let tombstones_max = self.room_for_tombstones(command).filter(|_| !is_in_transaction);
         let Attempt { reply, writes } = self.try_out(
             now,
@@ -758,8 +786,12 @@ impl MergedData {
             update.len_bytes(),
             tombstones_max,
         );
+
         let has_increment = writes.iter().any(|write| matches!(write, Write::Add { .. }));
-        writes.into_iter().try_for_each(|write| update.write(&mut self.registers, write))?;
+        for write in writes {
+            update.write(&mut self.registers, write)?;
+        }
+
         // The dataset has added the increment to the visible value, the register to this replica's
         // share. With fractions, the results can differ in the last digit. The register's result
         // wins.
@@ -791,12 +823,14 @@ impl MergedData {
             true => quota.saturating_mul(2).saturating_sub(self.dataset().memory_bytes()),
             false => quota.saturating_sub(self.memory_bytes()),
         });
+
         let dataset = self.registers.dataset_mut();
         let len_before = dataset.memory_bytes();
         dataset.record();
         let before = dataset.savepoint();
         let InDataset { outcome, effects } = dataset.evaluate(now, seed, command);
         let Outcome::Reply(reply) = outcome else { unreachable!("blocking commands are refused") };
+
         let rewritten_bytes = effects
             .iter()
             .filter_map(rewritten)
@@ -804,6 +838,7 @@ impl MergedData {
             .max();
         let mut refusal =
             (rewritten_bytes > Some(REWRITTEN_MAX_BYTES)).then(|| Reply::error(TOO_MUCH));
+
         let mut writer = Writer { dataset, now, writes: Vec::new() };
         writer.expired(&effects);
         if !reply.is_error() && refusal.is_none() {
@@ -814,6 +849,7 @@ impl MergedData {
             }
         }
         let writes = writer.writes;
+
         // The arguments of these do not show how much they write.
         if is_decided || matches!(command.spec().group, Group::Bitmap | Group::HyperLogLog) {
             let len_bytes: usize =
@@ -826,11 +862,14 @@ impl MergedData {
                 refusal = Some(ResourceLimit::Memory.refusal());
             }
         }
+
         if tombstones_max.is_some_and(|max| writes.len() as u64 > max)
             && misses_data(command, &reply, &effects, &writes)
         {
             refusal.get_or_insert_with(|| Reply::error(TOO_MANY_TOMBSTONES));
         }
+
+        // Subscribers hear only of commands that take effect.
         if refusal.is_none() {
             self.published.extend(dataset.take_published());
         }
@@ -855,6 +894,7 @@ impl MergedData {
         let Some(count) = count.filter(|count| i64::try_from(*count).is_err()) else {
             return Ok(None);
         };
+
         if self
             .registers
             .get(update.tables(), &id)?
@@ -868,6 +908,7 @@ impl MergedData {
                  bits: count toward zero, or write a new value",
             )));
         }
+
         let text = |number: i128| Value::Bytes(number.to_string().as_bytes().into());
         let expiry = show::value(self.dataset(), &RegisterId::expiry(id.key.clone(), id.kind))
             .unwrap_or_default();
@@ -879,6 +920,7 @@ impl MergedData {
         )?;
         update.take_sum();
         self.registers.dataset_mut().notify(Some(command), &[effect]);
+
         Ok(Some(
             i64::try_from(sum)
                 .map_or_else(|_| Reply::BigNumber(sum.to_string().into()), Reply::Integer),
@@ -893,7 +935,10 @@ impl MergedData {
     }
 
     fn merge_deltas(&mut self, tables: &dyn Read, deltas: Vec<Delta>) -> Result<(), TableError> {
-        deltas.into_iter().try_for_each(|delta| self.registers.merge(tables, delta).map(drop))
+        for delta in deltas {
+            self.registers.merge(tables, delta)?;
+        }
+        Ok(())
     }
 }
 

@@ -234,6 +234,7 @@ impl<'a> UpdateBuilder<'a> {
         if shares().any(|share| share.combine != combine) {
             return self.replace_shares(registers, id, combine, amount, expiry);
         }
+
         let own = shares().find(|share| share.replica() == replica).cloned();
         let share = match own {
             Some(share) if combine == Combine::Sum || combine.is_sent_in_parts() => {
@@ -263,6 +264,7 @@ impl<'a> UpdateBuilder<'a> {
                 ReplicaIncrements { since: stamp, last: stamp, combine, amount, removal: None }
             }
         };
+
         self.push(
             registers,
             Delta::Register {

@@ -104,19 +104,29 @@ impl Writer<'_> {
         let arguments = command.arguments();
         let key = |at: usize| Key::new(command.database(), &arguments[at]);
         let names = || arguments[2..].iter().map(|name| &name[..]);
+
         match command.spec().name {
             "del" | "unlink" | "lb.drop" => {
-                (1..arguments.len()).for_each(|at| self.delete(key(at)));
+                for at in 1..arguments.len() {
+                    self.delete(key(at));
+                }
+
                 // The scores of a leaderboard are under other keys.
                 let named: BTreeSet<_> = arguments[1..].iter().collect();
                 let is_other = |effect: &&Effect| match &effect.change {
                     Change::Delete { key } => !named.contains(key),
                     _ => false,
                 };
-                effects.iter().filter(is_other).for_each(|effect| self.effect(effect));
+                for effect in effects.iter().filter(is_other) {
+                    self.effect(effect);
+                }
             }
             "flushdb" => self.flush(command.database()),
-            "flushall" => (0..self.dataset.databases()).for_each(|database| self.flush(database)),
+            "flushall" => {
+                for database in 0..self.dataset.databases() {
+                    self.flush(database);
+                }
+            }
             "sadd" => self.put(&key(1), Kind::Set, names().map(|name| (name, Value::Member))),
             "srem" => self.remove(&key(1), Kind::Set, names()),
             "hset" | "hmset" => self.put_fields(&key(1), &arguments[2..]),
@@ -166,7 +176,11 @@ impl Writer<'_> {
             "hincrby" | "hincrbyfloat" => {
                 self.add(&key(1), Kind::Hash, &arguments[2], Combine::Sum, bytes(&arguments[3]));
             }
-            _ => effects.iter().for_each(|effect| self.effect(effect)),
+            _ => {
+                for effect in effects {
+                    self.effect(effect);
+                }
+            }
         }
     }
 
@@ -223,9 +237,11 @@ impl Writer<'_> {
             Change::PutString { key: name, value, expiry, .. } => {
                 let key = key(name);
                 let value = bytes(value);
+                // A replacement would also remove the time to live.
                 if *expiry == Expiry::Kept {
                     return self.put(&key, Kind::String, std::iter::once((&b""[..], value)));
                 }
+
                 self.writes.push(Write::Replace { key: key.clone(), value });
                 if let Expiry::At(at_ms) = expiry {
                     self.write(RegisterId::expiry(key, Kind::String), Value::ExpiresAt(*at_ms));
@@ -283,10 +299,14 @@ impl Writer<'_> {
             }
             Change::Rename { key: name, .. } | Change::Move { key: name, .. } => {
                 self.delete(key(name));
-                rewritten(effect).iter().for_each(|key| self.put_whole(key));
+                if let Some(key) = rewritten(effect) {
+                    self.put_whole(&key);
+                }
             }
             Change::Copy { .. } | Change::PutSet { .. } | Change::PutSortedSet { .. } => {
-                rewritten(effect).iter().for_each(|key| self.put_whole(key));
+                if let Some(key) = rewritten(effect) {
+                    self.put_whole(&key);
+                }
             }
             // `Writer::expired` handles these.
             Change::Expire { .. } => {}

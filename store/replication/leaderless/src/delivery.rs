@@ -37,6 +37,7 @@ impl Waiting {
         if len_bytes > max_bytes {
             return coverage_points::WAITING_FULL.reach();
         }
+
         self.len_bytes = len_bytes;
         self.updates.insert(update.dot, (from, update));
     }
@@ -99,17 +100,21 @@ impl CausalLog {
     ) -> Self {
         let last = LogIndex(position.0 + records.len() as u64);
         let mut recent = Recent::new(config.max_recent_bytes, version.clone());
+
         for record in records {
             match record {
                 Record::Update(update) if !version.contains(update.dot) => {
                     version.raise(update.dot.replica, update.dot.sequence);
                     recent.push(update);
                 }
-                Record::Incarnation(replica) => drop(version.raise(replica, 0)),
+                Record::Incarnation(replica) => {
+                    version.raise(replica, 0);
+                }
                 // The rows have the data: the driver has checked it.
                 Record::Update(_) | Record::RowsMerged(_) | Record::Replicas(_) => {}
             }
         }
+
         let journal = Journal::new(last, version.clone());
         CausalLog {
             journal,
@@ -159,6 +164,7 @@ impl CausalLog {
     /// Delivers an update of another replica, or lets it wait for its causes.
     fn receive(&mut self, from: NodeId, update: Update, max_waiting_bytes: usize) {
         if self.is_deliverable(&update) {
+            // An earlier copy of this update may be waiting.
             self.waiting.remove(update.dot);
             self.deliver(update);
             self.deliver_waiting();
@@ -210,11 +216,14 @@ impl Leaderless {
             self.has_data() && !self.is_starting(),
             "a replica without data or incarnation takes no writes"
         );
+
         let is_new = |(replica, sequence): &(ReplicaId, u64)| {
             *replica != self.replica && *sequence > self.log.written.get(*replica).unwrap_or(0)
         };
-        // The dependencies of the later updates are implied.
+        // The first update names what was delivered since the last write. The later ones follow it,
+        // so their dependencies are implied.
         let mut dependencies = self.log.version.iter().filter(is_new).collect();
+
         let mut updates = Vec::with_capacity(new.len());
         for NewUpdate { time, body } in new {
             let made_at = Timestamp { time, replica: self.replica };
@@ -227,8 +236,11 @@ impl Leaderless {
             self.log.deliver(update.clone());
             updates.push(update);
         }
+
         self.log.written.clone_from(&self.log.version);
         self.recent_writes.on_written(self.now, self.own_sequence(), self.config.retry_interval);
+
+        // Each message has at least one update, even if that exceeds the limit.
         let max_bytes = self.config.max_message_bytes;
         while !updates.is_empty() {
             let mut len_bytes = 0;
@@ -254,12 +266,17 @@ impl Leaderless {
         if request.is_some() {
             self.fetcher.on_response(updates.iter().map(Update::len_bytes).sum());
         }
+
         if !self.has_capacity() {
             coverage_points::LOG_FULL.reach();
-            // Requested again soon, not only when the response counts as lost: a slow disk must not
-            // stop a replica that catches up for a second each time.
-            return request.into_iter().for_each(|request| self.on_fetched(request, false));
+            // The updates are dropped, and requested again soon. Otherwise, a slow disk would stop
+            // a replica that catches up until the response counts as lost.
+            if let Some(request) = request {
+                self.on_fetched(request, false);
+            }
+            return;
         }
+
         let before = self.log.version.clone();
         let is_empty = updates.is_empty();
         for update in updates {
@@ -269,6 +286,7 @@ impl Leaderless {
             }
             self.log.receive(from, update, self.config.max_waiting_bytes);
         }
+
         if let Some(request) = request {
             self.on_fetched(request, self.log.version != before);
             if is_empty {
@@ -280,7 +298,9 @@ impl Leaderless {
     /// The state now contains `version`, because rows of another replica were merged.
     pub(crate) fn merge_rows(&mut self, version: &VersionVector) {
         self.data = Data::Present;
-        version.iter().for_each(|(replica, _)| self.learn(replica));
+        for (replica, _) in version.iter() {
+            self.learn(replica);
+        }
         self.log.merge_rows(version);
     }
 
@@ -297,6 +317,7 @@ impl Leaderless {
                 peer.version = peer.durable.clone();
             }
         }
+
         self.log.version.raise(replica, 0);
         bug!(INCARNATION_UNLOGGED, return);
         self.log.journal.stage(Record::Incarnation(replica));
@@ -309,6 +330,8 @@ impl Leaderless {
         else {
             return;
         };
+
+        // The state already has the updates of this replica.
         let others = records.iter().filter_map(|record| match record {
             Record::Update(update) if update.dot.replica != self.replica => Some(update.clone()),
             _ => None,
@@ -316,9 +339,12 @@ impl Leaderless {
         let updates: Vec<Update> = others.collect();
         let writers: BTreeSet<NodeId> =
             updates.iter().map(|update| update.dot.replica.node).collect();
+
         let mut then = Vec::new();
         for writer in writers.into_iter().filter(|node| self.peers.contains_key(node)) {
             match self.config.durability {
+                // The acknowledgment is sent when this write is durable, so it can promise the
+                // whole version.
                 Durability::Disk => {
                     let version = self.log.version.clone();
                     let unix_ms = self.unix_ms;
@@ -329,6 +355,7 @@ impl Leaderless {
                 Durability::Memory => self.acknowledge(writer, None, out),
             }
         }
+
         out.push(Effect::Append { position, records, then });
         if !updates.is_empty() {
             out.push(Effect::Deliver { updates });

@@ -119,6 +119,7 @@ impl Leaderless {
             return;
         }
         let Some(source) = self.source() else {
+            // Nothing is missing, so a late response to an open request must not count.
             self.fetcher.due = None;
             self.fetcher.response_len_bytes = 0;
             self.fetcher.rounds = 0;
@@ -127,15 +128,18 @@ impl Leaderless {
             self.fetcher.open = None;
             return;
         };
+
         if *self.fetcher.due.get_or_insert(self.now + self.config.retry_interval) > self.now {
             return;
         }
+
         let open = self.fetcher.open.take();
         // A source that has sent nothing yet and is silent may be gone for good.
         let may_respond = |open: &Open| {
             let is_silent = open.fetch.sequence == 0 && !self.is_active(open.source);
             open.attempts < MAX_ATTEMPTS && self.peers.contains_key(&open.source) && !is_silent
         };
+
         let open = match open.filter(may_respond) {
             Some(open) => {
                 if open.fetch.sequence > 0 {
@@ -144,6 +148,7 @@ impl Leaderless {
                 Open { attempts: open.attempts + 1, ..open }
             }
             None => {
+                // If this request fails, the next one begins with another source.
                 self.fetcher.first_choice = NodeId(source.0.wrapping_add(1));
                 let version =
                     if self.has_data() { self.log.version().clone() } else { VersionVector::new() };
@@ -157,6 +162,7 @@ impl Leaderless {
                 }
             }
         };
+
         self.send_fetch(open, out);
     }
 

@@ -109,20 +109,25 @@ impl Leaderless {
             may_lack_records,
             min_incarnation,
         } = recovered;
+
+        // The log can have a newer set of replicas than the rows.
         for record in &records {
             if let Record::Replicas(newer) = record {
                 replicas = newer.clone();
             }
         }
+
         let mut log = CausalLog::recover(version, position, records, &config);
         let node = config.node;
         let data =
             if has_data(&replicas, log.version(), node) { Data::Present } else { Data::Missing };
         let (replica, next_incarnation) =
             incarnation::at_start(node, log.version(), may_lack_records, min_incarnation);
+        // Otherwise, the other replicas must first confirm the current incarnation.
         if next_incarnation.is_none() {
             log.begin(replica);
         }
+
         let others = replicas.nodes().filter(|other| *other != node);
         Leaderless {
             peers: others.map(|other| (other, Peer::new(now))).collect(),
@@ -172,7 +177,9 @@ impl Leaderless {
             input,
             Input::Message { message: Message { body: Body::Acknowledge(_), .. }, .. }
         );
+
         match input {
+            // A stopped replica still ends each read, as unavailable.
             Input::Read { id, quorum } => self.reads.push(id, quorum),
             _ if self.is_stopped => return,
             Input::Message { from, message } => self.on_message(from, message, out),
@@ -184,6 +191,7 @@ impl Leaderless {
             Input::RowsStored => self.on_rows_stored(out),
             Input::Tick { unix_ms } => self.on_tick(unix_ms, out),
         }
+
         if !self.is_stopped {
             self.choose_incarnation();
             self.flush(out);
@@ -196,6 +204,7 @@ impl Leaderless {
                 self.report_stable(out);
             }
         }
+
         self.finish_reads(out);
     }
 
@@ -220,14 +229,18 @@ impl Leaderless {
         if !self.admits(from, epoch, &body) {
             return coverage_points::EPOCH_REFUSED.reach();
         }
+
+        // This message is from before a later incarnation of its sender began.
         let mut is_earlier = self.log.version().newest_incarnation(from) > Some(incarnation);
         bug!(EARLIER_INCARNATION_ACCEPTED, is_earlier = false);
         if is_earlier {
             return coverage_points::EARLIER_INCARNATION_REFUSED.reach();
         }
+
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.last_contact = self.now;
         }
+
         if !self.has_data() {
             // It needs the rows of another replica first, and has nothing to send to others.
             match body {
@@ -238,12 +251,13 @@ impl Leaderless {
                 // Others ignore this replica if they know a later incarnation, which its disk has
                 // lost.
                 Body::Acknowledge(has) if self.is_outdated() => {
-                    _ = self.has_lost_data(&has.version, out)
+                    self.has_lost_data(&has.version, out);
                 }
                 _ => {}
             }
             return;
         }
+
         self.learn(ReplicaId { node: from, incarnation });
         match body {
             Body::Updates { request, updates } => self.on_updates(from, request, updates),

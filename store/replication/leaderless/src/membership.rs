@@ -70,22 +70,28 @@ impl Leaderless {
         if is_old || !is_known && since.is_none() {
             return;
         }
+
+        // This node has left, or has left and joined again.
         if is_known && since != self.replicas.since(self.replica.node) {
             self.is_stopped = true;
             return;
         }
+
         let others = replicas.nodes().filter(|node| *node != self.replica.node);
         let mut peers = BTreeMap::new();
         for node in others {
+            // What is known about a node is invalid once it has left and joined again.
             let is_same = replicas.since(node) == self.replicas.since(node);
             let known = self.peers.remove(&node).filter(|_| is_same);
             peers.insert(node, known.unwrap_or_else(|| Peer::new(self.now)));
         }
         self.peers = peers;
+
         self.stable_updates.restart();
         // Some of these may come from nodes that are no longer replicas. The rest will be fetched
         // again.
         self.log.drop_waiting();
+
         let mut logged = replicas.clone();
         bug!(EPOCH_UNLOGGED, {
             if is_known {
@@ -93,6 +99,7 @@ impl Leaderless {
             }
         });
         self.log.journal.stage_before_sending(Record::Replicas(logged));
+
         self.replicas = replicas;
         self.arrival = Arrival::new(self.now, self.arrival.outdated.clone());
         if self.data == Data::Missing
@@ -100,6 +107,7 @@ impl Leaderless {
         {
             self.data = Data::Present;
         }
+
         self.reads.restart();
         self.announce_soon();
     }

@@ -162,11 +162,15 @@ impl Leaderless {
     pub(crate) fn finish_reads(&mut self, out: &mut Vec<Effect>) {
         if self.is_stopped || !self.has_data() {
             self.reads.restart();
-            return out
-                .extend(self.reads.next.drain(..).map(|(id, _)| Effect::ReadUnavailable { id }));
+            for (id, _) in self.reads.next.drain(..) {
+                out.push(Effect::ReadUnavailable { id });
+            }
+            return;
         }
+
         self.start_next_reads(out);
         for (request, mut read) in std::mem::take(&mut self.reads.open) {
+            // An arrival is reported only when the data is on disk.
             let here = if read.waiter == Waiter::Arrival {
                 self.log.journal.durable()
             } else {
@@ -174,6 +178,7 @@ impl Leaderless {
             };
             let mut is_here = here.includes(&read.version);
             bug!(READ_WITHOUT_FETCHING, is_here = true);
+
             if let Waiter::Clients(reads) = &mut read.waiter
                 && is_here
             {
@@ -181,11 +186,14 @@ impl Leaderless {
                     .extract_if(.., |(_, quorum)| self.has_read_quorum(&read.responded, *quorum));
                 out.extend(ready.map(|(id, _)| Effect::ReadReady { id }));
             }
+
             let is_done = is_here && self.has_response(&read);
             match read.waiter {
-                Waiter::Start => drop(self.reads.open.insert(request, read)),
+                Waiter::Start => {
+                    self.reads.open.insert(request, read);
+                }
                 _ if !is_done && read.deadline > self.now => {
-                    drop(self.reads.open.insert(request, read))
+                    self.reads.open.insert(request, read);
                 }
                 Waiter::Clients(reads) if !reads.is_empty() => {
                     coverage_points::READ_TIMED_OUT.reach();
@@ -198,6 +206,7 @@ impl Leaderless {
                 Waiter::Clients(_) | Waiter::Arrival => {}
             }
         }
+
         self.start_next_reads(out);
     }
 }
