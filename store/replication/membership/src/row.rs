@@ -57,12 +57,14 @@ impl ClusterMetadata {
             put_attributes(&mut row, member);
             (key(&member.id.0.to_be_bytes()), row.into())
         });
+
         let marks = |list: &ClusterMetadata| {
             (list.dead.clone(), list.lost.clone(), list.chosen_voters.clone())
         };
         let is_unlike =
             marks(self) != marks(other) && marks(self) != marks(&ClusterMetadata::default());
         let members = members.chain(is_unlike.then(|| (key(DEAD), marks(self).encoded().into())));
+
         let groups = unlike(&self.groups, &other.groups).map(|(group, initial)| {
             let mut row = initial.first_candidate.encoded();
             initial.voters.encode(&mut row);
@@ -75,6 +77,7 @@ impl ClusterMetadata {
         let usage = unlike(&self.usage, &other.usage).map(|(group, usage)| {
             (key(&[USAGE, &group.0.to_be_bytes()].concat()), usage.encoded().into())
         });
+
         let cluster = |list: &ClusterMetadata| (list.bootstrap_id, list.version, list.hash_secret);
         let is_none = cluster(self) == cluster(&ClusterMetadata::default());
         let cluster = (!is_none && cluster(self) != cluster(other)).then(|| {
@@ -83,6 +86,7 @@ impl ClusterMetadata {
             self.hash_secret.encode(&mut row);
             (key(&[]), row.into())
         });
+
         let keyspaces =
             unlike(&self.catalog.keyspaces, &other.catalog.keyspaces).map(|(id, entry)| {
                 (key(&[KEYSPACE, &id.0.to_be_bytes()].concat()), entry.encoded().into())
@@ -93,11 +97,13 @@ impl ClusterMetadata {
         let is_unlike =
             head(self) != head(other) && head(self) != head(&ClusterMetadata::default());
         let catalog = is_unlike.then(|| (key(CATALOG), head(self).encoded().into()));
+
         let jobs = unlike(&self.jobs, &other.jobs)
             .map(|(id, job)| (key(&[JOB, &id.to_be_bytes()].concat()), job.encoded().into()));
         let is_unlike =
             self.backup != other.backup && self.backup != ClusterMetadata::default().backup;
         let backup = is_unlike.then(|| (key(BACKUP), self.backup.encoded().into()));
+
         members
             .chain(jobs)
             .chain(backup)
@@ -128,6 +134,7 @@ impl ClusterMetadata {
         let damaged = DecodeError::Invalid { field: "member row" };
         let suffix = key.strip_prefix(ROW_PREFIX).ok_or(damaged)?;
         let mut reader = Reader::new(value.clone());
+
         if suffix.is_empty() {
             let (id, rest) = value.split_first_chunk().ok_or(damaged)?;
             let mut reader = Reader::new(Bytes::copy_from_slice(rest));
@@ -135,6 +142,8 @@ impl ClusterMetadata {
             self.hash_secret = reader.read()?;
             return reader.finish();
         }
+
+        // The row of a group has only its id of 4 bytes as a suffix.
         if let Ok(group) = suffix.try_into().map(u32::from_be_bytes) {
             let first_candidate = reader.read()?;
             let voters = reader.read()?;
@@ -143,6 +152,7 @@ impl ClusterMetadata {
                 .insert(GroupId(group), InitialVoters { first_candidate, voters, placement });
             return reader.finish();
         }
+
         if suffix == BACKUP {
             self.backup = reader.read()?;
             return reader.finish();
@@ -172,6 +182,8 @@ impl ClusterMetadata {
             self.replicas.insert(GroupId(group), reader.read()?);
             return reader.finish();
         }
+
+        // The row of a member has only its id of 8 bytes as a suffix.
         let id = NodeId(suffix.try_into().map(u64::from_be_bytes).map_err(|_| damaged)?);
         let members = if reader.bool()? { &mut self.present } else { &mut self.removed };
         members.insert(id, attributes(id, &mut reader)?);

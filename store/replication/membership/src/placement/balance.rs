@@ -92,22 +92,27 @@ impl ClusterMetadata {
             holders
                 .insert(*node, Holder { region, weight: (*weight).max(1).into(), total: [0; 2] });
         }
+
         let alive: Vec<NodeId> =
             holders.keys().copied().filter(|node| !self.dead.contains(node)).collect();
         let costs = self.costs(placed, role, alive.iter().map(|node| holders[node].weight).sum());
         for (at, cost) in &costs {
-            placed[*at]
-                .1
-                .iter()
-                .for_each(|node| _ = holders.entry(*node).and_modify(|load| load.add(*cost)));
+            for node in &placed[*at].1 {
+                if let Some(holder) = holders.get_mut(node) {
+                    holder.add(*cost);
+                }
+            }
         }
+
         let mut givers = alive.clone();
         let mut moves = 0;
         while moves < MOVES_MAX {
+            // The member with the highest load for its weight gives a replica away.
             givers.sort_by_key(|node| {
                 holders[node].total.iter().sum::<i128>() / holders[node].weight
             });
             let Some(&from) = givers.last() else { return };
+
             let mut best = None;
             for (at, cost) in costs.iter().filter(|(at, _)| placed[*at].1.contains(&from)) {
                 let (group, nodes) = &placed[*at];
@@ -125,12 +130,15 @@ impl ClusterMetadata {
                     .filter(|to| (is_new || movable == Movable::All) && !nodes.contains(to))
                 {
                     let gain = holders[&from].gain(&holders[to], *cost, role);
+                    // A move must not put more replicas of a group into one region.
                     if gain > 0 && can_hold(*group, *to) && neighbors(to) <= neighbors(&from) {
                         best = best.max(Some((is_new, gain, *at, *to, *cost)));
                     }
                 }
             }
+
             let Some((_, _, at, to, cost)) = best else {
+                // No move from this member helps, so the next one is tried.
                 givers.pop();
                 continue;
             };

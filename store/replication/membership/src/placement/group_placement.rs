@@ -109,6 +109,7 @@ impl ClusterMetadata {
         let leaders =
             groups.iter().filter_map(|(group, _, now)| Some((*group, now.as_ref()?.leader)));
         let leaders: BTreeMap<GroupId, NodeId> = leaders.collect();
+
         let nodes = |now: Option<GroupPlacement>| now.map(|now| now.nodes).unwrap_or_default();
         let groups = groups
             .into_iter()
@@ -118,11 +119,14 @@ impl ClusterMetadata {
         self.balance(candidates, &mut placed, Role::Replica, movable, &|_, _| true);
         let placed: BTreeMap<GroupId, BTreeSet<NodeId>> =
             placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()).collect();
+
+        // The leaders are placed like groups of one replica, among the members that hold the group.
         let leader =
             |group: &GroupId| (*group, Some(1), leaders.get(group).copied().into_iter().collect());
         let can_lead = |group, node| placed[&group].contains(&node);
         let mut leaders = self.place(candidates, placed.keys().map(leader).collect(), &can_lead);
         self.balance(candidates, &mut leaders, Role::Leader, movable, &can_lead);
+
         let placement = |(group, leader): (GroupId, BTreeSet<NodeId>)| {
             let leader =
                 leader.first().copied().expect("each group has members, and one of them can lead");

@@ -1,5 +1,9 @@
 //! Applies commands to the list.
 //!
+//! This file has the rules for members. `bootstrap` records the first list, and `successor`
+//! replaces a member that has lost its disk. `catalog_rules`, `job_rules` and `usage_rules` have
+//! the rules for keyspaces, for jobs, and for the reported usage of shards.
+//!
 //! **Invariant:** no two members share an id or a peer address, a removed id never comes back, and
 //! one voter remains. Only a [successor](Member::replaces) that has not started shares its address.
 //!
@@ -34,6 +38,7 @@ impl ClusterMetadata {
                 let first = ClusterMetadata::of(members.iter().cloned(), *bootstrap_id);
                 list = self.bootstrapped(first, *hash_secret, keyspaces)?;
             }
+            // Only the first bootstrap counts.
             MemberCommand::Bootstrap { .. } => {}
             MemberCommand::Keyspaces(_) if self.present.is_empty() => {
                 return Err(MemberRefusal::NotBootstrapped);
@@ -60,8 +65,9 @@ impl ClusterMetadata {
                 return Ok(list);
             }
             MemberCommand::Arrived { group, id, epoch } => {
-                let placement = list.replicas.get_mut(group);
-                placement.into_iter().for_each(|placement| placement.on_arrived(*id, *epoch));
+                if let Some(placement) = list.replicas.get_mut(group) {
+                    placement.on_arrived(*id, *epoch);
+                }
                 // The data belongs where it did before. There is such a command for each shard that
                 // moves.
                 return Ok(list);
@@ -99,6 +105,8 @@ impl ClusterMetadata {
             MemberCommand::Promote { id } => list.promote(*id)?,
             MemberCommand::Publish { member } => list.publish(member)?,
         }
+
+        // The commands that return early above leave the placement as it is.
         list.settle(self);
         Ok(list)
     }
