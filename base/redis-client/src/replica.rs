@@ -68,23 +68,28 @@ impl RedisReplica {
         let stream = within(Duration::from_secs(5), connect(address, tls)).await?;
         let mut replica =
             RedisReplica { stream, input: BytesMut::new(), received_at: Instant::now() };
+
         match user {
             Some(("", password)) => {
-                drop(replica.send_request(&[b"AUTH", password.as_bytes()]).await?)
+                replica.send_request(&[b"AUTH", password.as_bytes()]).await?;
             }
             Some((name, password)) => {
                 replica.send_request(&[b"AUTH", name.as_bytes(), password.as_bytes()]).await?;
             }
             None => {}
         }
+
         // Without `eof`, the server says how long the dump file is.
         replica.send_request(&[b"REPLCONF", b"capa", b"psync2"]).await?;
+
         let (history, next) = match from {
             Some(from) => (from.history.clone(), (from.offset + 1).to_string()),
+            // These values request a full synchronization.
             None => ("?".to_owned(), "-1".to_owned()),
         };
         let response =
             replica.send_request(&[b"PSYNC", history.as_bytes(), next.as_bytes()]).await?;
+
         let refused = || JoinError::Refused(response.clone());
         let args: Vec<&str> = response.split(' ').collect();
         let joined = match (&args[..], from) {

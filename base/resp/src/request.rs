@@ -227,6 +227,7 @@ impl RequestParser {
                 Next::Request => match self.buffer.first() {
                     None => return Ok(None),
                     Some(b'*') => {
+                        // Most requests arrive whole, and need no state.
                         if let Some(request) = self.short_request() {
                             return Ok(Some(request));
                         }
@@ -236,16 +237,19 @@ impl RequestParser {
                     }
                     Some(_) => match self.inline()? {
                         None => return Ok(None),
+                        // An empty line is skipped.
                         Some(args) if args.is_empty() => {}
                         Some(args) => return Ok(Some(args)),
                     },
                 },
                 Next::Length { left: 0 } => {
                     let exceeded = self.exceeded.take();
+                    // This also resets the parser after a request that was skipped.
                     let request = self.complete();
-                    let error =
-                        exceeded.map(|max_len_bytes| ProtocolError::LongRequest { max_len_bytes });
-                    return error.map_or(Ok(Some(request)), Err);
+                    return match exceeded {
+                        Some(max_len_bytes) => Err(ProtocolError::LongRequest { max_len_bytes }),
+                        None => Ok(Some(request)),
+                    };
                 }
                 Next::Length { left } => {
                     if !self.length(left)? {
@@ -253,6 +257,7 @@ impl RequestParser {
                     }
                 }
                 Next::Argument { left, len } => {
+                    // The line ending after the argument has two bytes.
                     if self.buffer.len() < self.at + len + 2 {
                         return Ok(None);
                     }
@@ -283,6 +288,7 @@ impl RequestParser {
             [..self.buffer.len().min(argument_len_max_bytes).min(request_len_max_bytes)];
         let (count, mut at) = short_number(input, 0, b'*')
             .filter(|(count, _)| (1..=arguments_max).contains(count))?;
+
         for _ in 0..count {
             let Some((len, start)) =
                 short_number(input, at, b'$').filter(|(len, start)| start + len + 2 <= input.len())
@@ -293,6 +299,7 @@ impl RequestParser {
             self.arguments.push(start..start + len);
             at = start + len + 2;
         }
+
         self.at = at;
         self.searched = 0;
         Some(self.complete())
@@ -304,9 +311,11 @@ impl RequestParser {
         let count = parse_integer(&self.buffer[line.start + 1..line.end]);
         let count = count.ok_or(ProtocolError::InvalidArgumentCount)?;
         let Ok(count) = usize::try_from(count) else {
+            // A negative count is skipped like an empty array.
             self.skip();
             return Ok(true);
         };
+
         if count > self.limits.arguments_max {
             return Err(if self.limits.is_unauthenticated {
                 ProtocolError::UnauthenticatedArgumentCount
@@ -314,6 +323,7 @@ impl RequestParser {
                 ProtocolError::InvalidArgumentCount
             });
         }
+
         if count == 0 {
             self.skip();
         } else {
@@ -330,9 +340,11 @@ impl RequestParser {
         if first != b'$' {
             return Err(ProtocolError::ExpectedLength { found: first });
         }
+
         let len = parse_integer(&self.buffer[line.start + 1..line.end]);
         let len = len.and_then(|len| usize::try_from(len).ok());
         let len = len.ok_or(ProtocolError::InvalidArgumentLength)?;
+
         let RequestLimits { argument_len_max_bytes, request_len_max_bytes, .. } = self.limits;
         if len > argument_len_max_bytes && self.limits.is_unauthenticated {
             return Err(ProtocolError::UnauthenticatedArgumentLength);
@@ -346,7 +358,9 @@ impl RequestParser {
         } else if self.at + len > request_len_max_bytes {
             self.exceeded.get_or_insert(request_len_max_bytes);
         }
+
         self.next = if self.exceeded.is_some() {
+            // The request will be refused, so its bytes are dropped as they arrive.
             self.arguments.clear();
             self.skip();
             Next::Skipped { left, len: len + 2 }
@@ -368,11 +382,14 @@ impl RequestParser {
                 Ok(None)
             };
         };
+
         let line = self.at..from + len;
         if self.buffer.len() < line.end + 2 {
+            // The byte after the carriage return is still missing.
             self.searched = line.len();
             return Ok(None);
         }
+
         self.at = line.end + 2;
         self.searched = 0;
         Ok(Some(line))
@@ -386,6 +403,7 @@ impl RequestParser {
             let is_long = self.searched > self.limits.line_len_max_bytes;
             return if is_long { Err(ProtocolError::LongInline) } else { Ok(None) };
         };
+
         let line = self.buffer.split_to(self.searched + len + 1);
         self.searched = 0;
         let line = &line[..line.len() - 1];
@@ -404,6 +422,7 @@ impl RequestParser {
         let mut whole = self.buffer.split_to(self.at).freeze();
         self.at = 0;
         self.next = Next::Request;
+
         let mut arguments = Vec::with_capacity(self.arguments.len());
         if let Some((last, others)) = self.arguments.split_last() {
             arguments.extend(others.iter().map(|range| whole.slice(range.clone())));
@@ -412,7 +431,9 @@ impl RequestParser {
             whole.advance(last.start);
             arguments.push(whole);
         }
+
         self.arguments.clear();
+        // One large request must not leave its memory with the connection.
         if self.arguments.capacity() > ARGUMENTS_KEPT_MAX {
             self.arguments = Vec::new();
         }

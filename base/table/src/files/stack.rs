@@ -268,11 +268,13 @@ impl<F: SortedFile> Step<F> {
         let mut read = 0;
         // Smaller files are joined with their neighbors.
         let small_len_bytes = file_len_bytes / 8;
+
         while let Some(at) = inputs.peek()? {
             let is_kept = |Sampled { file, .. }: &&Sampled<F>| {
                 file.len_bytes() >= small_len_bytes && !(drops_tombstones && file.has_tombstones())
             };
             let kept = inputs.separate_file(at).filter(is_kept);
+
             let is_full = written > output_len_bytes
                 || read + inputs.hidden_len_bytes() > STEP_INPUT_FILES * file_len_bytes;
             if is_full || (kept.is_some() && written > small_len_bytes) {
@@ -282,12 +284,15 @@ impl<F: SortedFile> Step<F> {
                     next: Some(Bytes::copy_from_slice(inputs.key(at))),
                 });
             }
+
+            // A file that overlaps no other one is kept, and need not be written again.
             if let Some(kept) = kept.filter(|_| records.is_empty()) {
                 files.push(kept.clone());
                 inputs.skip_file(at);
                 read += file_len_bytes / KEPT_FILE_SHARE;
                 continue;
             }
+
             let record = inputs.take_record(at);
             read += record_len_bytes(&record);
             if record.1.is_some() || !drops_tombstones {
