@@ -87,6 +87,7 @@ pub fn respond<'a>(
         let Route { action, arguments } = route;
         let scope = &*arguments.text("scope");
         let body = request.body();
+
         if scope.len() > KEY_LEN_MAX_BYTES {
             return json_error(
                 ErrorCode::InvalidRequest,
@@ -94,6 +95,7 @@ pub fn respond<'a>(
             );
         }
         let Some(key) = key_of(request.headers()) else { return Problem::NoKey.buffered() };
+
         let invalid = |error: serde_json::Error| {
             json_error(ErrorCode::InvalidRequest, &format!("invalid body: {error}"))
         };

@@ -205,6 +205,7 @@ impl Keys {
         // Most keys are new, so the first round does not read.
         let mut revision = 0;
         let mut is_recovering = false;
+
         for _ in 0..ROUNDS_MAX {
             let attempt = getrandom::u64()
                 .map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
@@ -224,27 +225,37 @@ impl Keys {
                     retention_s,
                 }));
             }
+
             let Some(entry) = self.record_store.get(&record_key(self.prefix, scope, key)).await?
             else {
+                // The record does not exist, so the key counts as new.
                 revision = 0;
                 is_recovering = false;
                 continue;
             };
+
             let record = read(&entry)?;
             if record.fingerprint != fingerprint {
                 return Ok(Begun::Mismatch);
-            } else if let Some(response) = record.response {
+            }
+            if let Some(response) = record.response {
                 return Ok(Begun::Repeated(response));
             }
+
             let mut is_running =
                 !record.period.is_empty() && self.record_store.get(&record.period).await?.is_some();
             bug!(RUNNING_ATTEMPT_IGNORED, is_running = false);
             if is_running {
                 return Ok(Begun::InProgress);
             }
+
+            // The earlier attempt has ended without a response. The next round replaces its record.
+            tracing::debug!(epoch = entry.revision, "taking over an attempt that has no response");
             revision = entry.revision;
             is_recovering = true;
         }
+
+        // Each round had a conflict, so the client must try again later.
         Ok(Begun::InProgress)
     }
 
@@ -263,6 +274,7 @@ impl Keys {
         let periods = &self.periods[place(ATTEMPT_MIN, times.attempt).min(ATTEMPTS - 1)];
         let retention = self.retention(times.retention).take(&*self.record_store).await?;
         let period = periods.take(&*self.record_store, self.prefix).await?;
+
         let record = Record {
             fingerprint: fingerprint.to_owned(),
             attempt,
@@ -275,15 +287,21 @@ impl Keys {
             value: json(&record),
             lease: Some(retention),
         }];
+
         match self.commit(Commit { conditions, writes }).await {
             Ok(Committed::At(epoch)) => Ok(Some(epoch)),
             Ok(Committed::Conflict(keys)) => {
+                // The period has ended, so the next round needs a new one.
                 if keys.contains(&period.key) {
                     periods.forget().await;
                 }
                 Ok(None)
             }
             Err(RecordStoreError::Unknown(_)) => {
+                // The commit may have taken effect. The random `attempt` in the record shows that.
+                tracing::debug!(
+                    "reading the record of an attempt after a commit with an unknown outcome"
+                );
                 let entry = self.record_store.get(&record_key).await?;
                 let is_own = |entry: &Entry| {
                     bug!(UNKNOWN_IS_CLAIMED, return true);

@@ -218,6 +218,7 @@ impl<S> Idempotent<S> {
             return Ok(Problem::TooLong.response());
         };
         let body = body.to_bytes();
+
         let target = parts.uri.path_and_query().map_or("", |target| target.as_str());
         let request = fingerprint(&[parts.method.as_str(), target], &body);
         // Callers may be identified by secrets, which must not be readable in the record store.
@@ -228,6 +229,7 @@ impl<S> Idempotent<S> {
             Ok(begun) => return Ok(repeated(begun)),
             Err(_) => return Ok(Problem::Unavailable.response()),
         };
+
         let claim = if self.layer.may_caller_change {
             claim_request(&keys, &attempt).await
         } else {
@@ -237,6 +239,7 @@ impl<S> Idempotent<S> {
             Ok(claim) => claim,
             Err(problem) => return Ok(problem.response()),
         };
+
         parts.extensions.insert(attempt.clone());
         // In a task of its own, it is completed even if the client closes the connection.
         let run = async move {
@@ -245,6 +248,7 @@ impl<S> Idempotent<S> {
             // Without the whole response, it is unknown how far the request got. The next attempt
             // has to find out.
             let Ok(body) = body.collect().await else { return Ok(Problem::Failed.response()) };
+
             if let Some(claim) = claim {
                 // After status 401, this frees the request for the next token. An error only keeps
                 // it claimed.
@@ -254,6 +258,8 @@ impl<S> Idempotent<S> {
             }
             Ok(finish(&keys, &attempt, parts, body.to_bytes()).await)
         };
+
+        // The task fails if the service panics.
         tokio::spawn(run).await.unwrap_or_else(|_| Ok(Problem::Failed.response()))
     }
 }

@@ -290,19 +290,25 @@ impl Worker {
     ) -> Result<(), Failure> {
         let mut at = positions.saved().await?;
         if at.is_empty() {
+            // A new consumer saves where it begins. Another one may have been faster, so the
+            // position is read again.
             let first = Step { position: partition.start(false).await?, command: Vec::new() };
             positions.apply("", &[first]).await?;
             at = positions.saved().await?;
         }
+
         let name = partition.name();
-        if split_claim(&at).1 {
+        let (_, is_claimed) = split_claim(&at);
+        if is_claimed {
             at = self.stand_by(&name, positions, at).await?;
         }
+
         loop {
             if at.is_empty() {
                 let reason = "the position was deleted or restored, so the consumer begins at the first message";
                 return Err(Failure::Transient(reason.to_owned()));
             }
+
             let messages = partition.read(split_claim(&at).0).await?;
             if let Some(Gap { count, position }) = partition.take_gap() {
                 // Before the position is saved: an alarm may come twice, but must not be lost.
@@ -320,9 +326,11 @@ impl Worker {
                 }
                 at = position;
             }
+
             if messages.is_empty() && self.options.until_end {
                 return Ok(());
             }
+
             let mut rest = &messages[..];
             self.metrics.set_waiting(&name, rest, partition.unread());
             while !rest.is_empty() {

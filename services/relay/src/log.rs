@@ -253,6 +253,7 @@ impl Log {
         let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 5] =
             [&self.slot, &text(until), &changes_max, &position.skipped, &rows_max];
         let rows = self.outbox.client().query(PEEK, &parameters).await?;
+
         let invalid =
             || DatabaseError::Refused(format!("the slot {} has an unknown format", self.slot));
         let mut parser = Parser::default();
@@ -273,11 +274,14 @@ impl Log {
                 Message::Event(_) | Message::Other => {}
             }
         }
+
+        // If a limit has cut the result, only the transactions that end in it count as read.
         let is_whole = (rows.len() as i64) < rows_max && last < i64::from(changes_max);
         if is_whole {
             position.ends.push(until);
         } else if position.ends.is_empty() {
             // A large transaction: this is a part of it.
+            tracing::debug!(messages = last, "reading a large transaction in parts");
             position.skipped = last;
             position.unpublished.extend(open.iter().map(|event| (event.seq, Lsn(u64::MAX))));
             events = open;

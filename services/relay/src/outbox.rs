@@ -252,6 +252,7 @@ impl Outbox {
         const CACHE: &str = "SELECT seqcache FROM pg_sequence
             WHERE seqrelid = pg_get_serial_sequence($1::text, 'seq')::regclass AND seqcache > 1";
         let Table { name, dead, targets } = self.table.clone();
+
         let columns = self.columns().await?;
         if columns.is_empty() {
             return Ok(Some(SchemaProblem::NoTable(name)));
@@ -261,9 +262,11 @@ impl Outbox {
         {
             return Ok(Some(SchemaProblem::NoColumn { table: name, column }));
         }
+        // A cached sequence hands out numbers in blocks, which changes the order of events.
         if self.client.query_opt(CACHE, &[&name]).await?.is_some() {
             return Ok(Some(SchemaProblem::CachedSequence(name)));
         }
+
         if !self.may(&["DELETE"], &name).await? {
             return Ok(Some(SchemaProblem::NoPrivilege(name)));
         }
@@ -282,6 +285,7 @@ impl Outbox {
         self.has_trace = columns.iter().any(|column| column == TRACE);
         self.headers = columns.into_iter().filter(|column| is_header(column)).collect();
         self.format = self.payload_format().await?;
+
         if needs_dead_letters {
             if !self.exists(&dead).await? {
                 return Ok(Some(SchemaProblem::NoDeadLetters(dead)));

@@ -121,11 +121,13 @@ pub async fn run(
     let mut was_ever_active = false;
     let removed =
         || metrics.published.load(Ordering::Relaxed) + metrics.dead.load(Ordering::Relaxed);
+
     loop {
         let removed_before = removed();
         let session = session(config, options, &target, &metrics, stop.as_mut()).await;
         let was_active = metrics.is_active.swap(false, Ordering::Relaxed);
         was_ever_active |= was_active;
+
         let error = match session {
             Ok(()) => return Ok(()),
             Err(error @ RelayError::RouteConflict(_)) => return Err(error),
@@ -137,9 +139,11 @@ pub async fn run(
                 error
             }
             Err(RelayError::Database(error @ DatabaseError::Unavailable(_))) => error.to_string(),
+            // The settings have worked before, so this error may be temporary.
             Err(error) if was_ever_active => error.to_string(),
             Err(error) => return Err(error),
         };
+
         // A relay that cannot remove events must not send them again and again without a pause.
         failures = if removed() > removed_before { 1 } else { failures + 1 };
         metrics.database_errors.fetch_add(1, Ordering::Relaxed);
@@ -505,6 +509,7 @@ impl Active {
                 self.is_exchanging = false;
                 let has_freed = self.schedule.on_removed(&removed);
                 self.unsaved.extend(unsaved);
+
                 let dead = removed.iter().filter(|removal| removal.reason.is_some()).count() as u64;
                 self.metrics.dead.fetch_add(dead, Ordering::Relaxed);
                 self.metrics.published.fetch_add(removed.len() as u64 - dead, Ordering::Relaxed);
@@ -514,11 +519,17 @@ impl Active {
                         .retained_wal_len_bytes
                         .store(retained_wal_len_bytes, Ordering::Relaxed);
                 }
+
+                // While there are no events, the pause between reads doubles.
                 self.pause = if read.is_empty() { (self.pause * 2).min(IDLE.1) } else { IDLE.0 };
+                // There can be further events after a full read, and for an aggregate that was
+                // busy.
                 let may_have_more = has_freed || (!read.is_empty() && read.len() == capacity);
                 self.next_read =
                     Instant::now() + if may_have_more { Duration::ZERO } else { self.pause };
                 let is_empty = is_whole && read.is_empty();
+
+                // The longest payload limits how many events the next read takes.
                 let retried =
                     unparked.iter().flat_map(|unparked| &unparked.events).map(|(event, _)| event);
                 let payloads = read

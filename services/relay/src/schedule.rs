@@ -379,17 +379,19 @@ impl Schedule {
             Outcome::Unreached { reason } | Outcome::Rejected { reason } => (Some(reason), None),
             Outcome::Unavailable { reason, retry_after } => (Some(reason), retry_after),
         };
+
         let is_alone = batch.len() == 1;
         let is_dead = failure.is_some()
             && self.is_given_up(now, &aggregate, is_alone, has_arrived, is_rejected);
-        let pause = (failure.is_some() && !is_dead).then(|| requested_pause.unwrap_or_default());
-        let reason = failure.filter(|_| is_dead);
+        debug_assert!(is_alone || !is_dead, "only an event that was sent alone is given up");
+
         let lane = self.lanes.get_mut(&aggregate).expect("events on their way have a lane");
         let was_retry = lane.history.failures > 0;
         self.retrying -= usize::from(was_retry);
-        if let Some(pause) = pause {
+        if failure.is_some() && !is_dead {
             lane.history.failures = lane.history.failures.saturating_add(1);
-            let pause = BACKOFF.pause(lane.history.failures, &mut self.rng).max(pause);
+            let backoff = BACKOFF.pause(lane.history.failures, &mut self.rng);
+            let pause = backoff.max(requested_pause.unwrap_or_default());
             self.failures = self.failures.saturating_add(1);
             self.retry_at(now + pause, aggregate);
             return Vec::new();
@@ -401,19 +403,24 @@ impl Schedule {
             self.unpark_budget = (self.unpark_budget + 2).min(RETRIES_MAX);
         }
 
+        // The batch was published, or it is a dead letter. Both leave the table.
         lane.events.drain(..batch.len());
         self.held -= batch.len();
         lane.unremoved += batch.len();
         lane.history.failures = 0;
         lane.history.rejections = 0;
-        self.published += u64::from(reason.is_none());
+        self.published += u64::from(!is_dead);
         if !lane.events.is_empty() {
             self.due.insert((now, aggregate));
         }
-        if reason.is_none() && std::mem::take(&mut self.failures) >= OUTAGE_FAILURES {
+
+        if !is_dead && std::mem::take(&mut self.failures) >= OUTAGE_FAILURES {
             self.retry_after_outage(now);
         }
-        batch.iter().map(|event| Removal { event: event.clone(), reason: reason.clone() }).collect()
+        batch
+            .iter()
+            .map(|event| Removal { event: event.clone(), reason: failure.clone() })
+            .collect()
     }
 
     /// Schedules the next attempt of a lane that has failed, and leaves as much memory as possible

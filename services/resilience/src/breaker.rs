@@ -125,9 +125,11 @@ impl Breaker {
         has_failed: Option<bool>,
         rng: &mut Rng,
     ) {
+        // A call that began in an earlier state says nothing about this one.
         if pass.era != self.era {
             return;
         }
+
         match self.state {
             BreakerState::Open { .. } => {}
             BreakerState::Closed => {
@@ -148,14 +150,15 @@ impl Breaker {
                 if self.round.calls < calls_max {
                     return;
                 }
-                match self.round.fails(self.policy.failures_percent) {
-                    true => self.open(now, rng),
-                    false if calls_max >= LAST_ROUND => {
-                        self.openings = 0;
-                        self.window.clear();
-                        self.enter(BreakerState::Closed);
-                    }
-                    false => self.enter(BreakerState::HalfOpen { calls_max: calls_max * 2 }),
+
+                if self.round.fails(self.policy.failures_percent) {
+                    self.open(now, rng);
+                } else if calls_max >= LAST_ROUND {
+                    self.openings = 0;
+                    self.window.clear();
+                    self.enter(BreakerState::Closed);
+                } else {
+                    self.enter(BreakerState::HalfOpen { calls_max: calls_max * 2 });
                 }
             }
         }

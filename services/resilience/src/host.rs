@@ -82,11 +82,13 @@ impl Host {
 
     pub(crate) fn admit(&mut self, now: Time, request: Request) -> Result<HostPermit, Refusal> {
         let Request { priority, operation, is_upload, blame } = request;
+
         // The limit first: a breaker that tries a host again must not lose its trial to the limit.
         if let Some(limit) =
             self.limit.as_ref().filter(|limit| !limit.allows(self.in_flight, priority))
         {
             let limit = limit.limit();
+            // If one operation fills the limit, the others may exceed it, up to twice the limit.
             let is_exempt = |operation| self.operations.is_crowded_out(operation, limit);
             if self.in_flight >= 2 * limit || !operation.is_some_and(is_exempt) {
                 return Err(Refusal::Overloaded);
@@ -101,6 +103,7 @@ impl Host {
         let target = if let Blame::Target(target) = blame { Some(target) } else { None };
         let own = target.and_then(|target| self.targets.as_ref()?.refusal(now, target));
         let own = own.or_else(|| self.operations.refusal(now, operation?));
+        // An operation whose calls succeed is exempt from the breaker of the host.
         let refusal = own.or_else(|| {
             let refusal = self.breaker.as_ref()?.refusal(now)?;
             let works =
@@ -122,6 +125,7 @@ impl Host {
                 .zip(target)
                 .map(|(targets, target)| targets.admit(now, target)),
         };
+
         self.in_flight += 1;
         self.uploads += u32::from(is_upload);
         self.silence.on_start(now);
@@ -167,6 +171,7 @@ impl Host {
             .as_mut()
             .zip(pass.target)
             .is_some_and(|(targets, permit)| targets.is_rejected_alone(now, permit, outcome));
+
         // Early errors are no sign of speed.
         let is_overloaded = match outcome {
             Outcome::Failed | Outcome::Unreached | Outcome::Disconnected | Outcome::Canceled => {
@@ -178,17 +183,21 @@ impl Host {
             Outcome::TimedOut | Outcome::Rejected => Some(true),
             Outcome::Succeeded => Some(false),
         };
+
         let evidence = pass
             .operation
             .map(|pass| self.operations.on_end(now, pass, has_failed, is_overloaded, rng));
         let HealthSignal { is_vote, is_overloaded_alone } =
             evidence.unwrap_or(HealthSignal { is_vote: true, is_overloaded_alone: false });
+
+        // All operations share the limit, so the overload of a single one does not lower it.
         if let Some((limit, is_overloaded)) =
             self.limit.as_mut().zip(is_overloaded.filter(|_| !is_overloaded_alone))
         {
             limit.on_end(now, now.since(started), is_overloaded);
         }
 
+        // A failure that is blamed on the operation does not count against the host.
         let is_vote = is_vote && (pass.blame != Blame::Operation || outcome == Outcome::Succeeded);
         if let (Some(breaker), Some(pass)) = (&mut self.breaker, pass.host) {
             // Whether a host can be reached does not depend on the operation.

@@ -182,8 +182,10 @@ impl Policy {
         let ordered = |(smaller, low): (&'static str, u64), (larger, high): (&'static str, u64)| {
             if low > high { Err(InvalidPolicy::Order { smaller, larger }) } else { Ok(()) }
         };
+
         positive("attempt_timeout_ms", self.attempt_timeout_ms)?;
         ordered(("attempt_timeout_ms", self.attempt_timeout_ms), ("timeout_ms", self.timeout_ms))?;
+
         if let Some(retry) = &self.retry {
             positive("retry.attempts", retry.attempts.into())?;
             if retry.attempts > ATTEMPTS_MAX {
@@ -195,6 +197,7 @@ impl Policy {
                 ("retry.pause_max_ms", retry.pause_max_ms),
             )?;
         }
+
         if let Some(hedge) = &self.hedge {
             if self.retry.as_ref().is_none_or(|retry| retry.budget_percent == 0) {
                 return Err(InvalidPolicy::HedgesWithoutBudget);
@@ -203,6 +206,7 @@ impl Policy {
                 return Err(InvalidPolicy::HedgesTooEarly);
             }
         }
+
         if let Some(breaker) = &self.breaker {
             positive("breaker.window_ms", breaker.window_ms)?;
             positive("breaker.calls_min", breaker.calls_min.into())?;
@@ -214,11 +218,13 @@ impl Policy {
                 ("breaker.open_max_ms", breaker.open_max_ms),
             )?;
         }
+
         if let Some(limit) = &self.limit {
             positive("limit.min", limit.min.into())?;
             ordered(("limit.min", limit.min.into()), ("limit.start", limit.start.into()))?;
             ordered(("limit.start", limit.start.into()), ("limit.max", limit.max.into()))?;
         }
+
         Ok(())
     }
 }

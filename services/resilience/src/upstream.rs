@@ -217,6 +217,7 @@ impl Upstream {
             self.counts.refused_by_deadline += 1;
             return Some(Err(Refusal::DeadlineExceeded));
         }
+
         let count = self.hosts.len();
         let down = self.hosts.iter().filter(|host| host.is_down).count();
         let first = self.preferred(now, previous, excluded);
@@ -224,6 +225,7 @@ impl Upstream {
         // The preferred host, and then all others in their order.
         for position in (0..count).map(|step| (first + step) % count) {
             let host = &mut self.hosts[position];
+            // If most hosts fail their health check, the check is probably wrong, and is ignored.
             if (host.is_down && down * 2 <= count) || excluded.contains(&host.name) {
                 continue;
             }
@@ -244,6 +246,7 @@ impl Upstream {
                 Err(other) => refusal = refusal.or(Some(other)),
             }
         }
+
         let refusal = refusal?;
         match refusal {
             Refusal::BreakerOpen { .. } => self.counts.refused_by_breaker += 1,

@@ -234,6 +234,8 @@ impl Coordinator {
     ) {
         let id = id
             .unwrap_or_else(|| format!("{:011x}-{:08x}", unix_ms(now), self.rng.next_u64() >> 32));
+
+        // A repeated request waits for the same commit as the first one.
         let is_same = |live: &&mut ActiveSaga| {
             live.is_new()
                 && live.saga.user() == origin.user.as_deref()
@@ -243,6 +245,7 @@ impl Coordinator {
             live.requests.push(request);
             return;
         }
+
         let refusal = match self.definitions.newest(definition) {
             None => Refusal::UnknownDefinition,
             _ if !is_valid_id(&id) => Refusal::InvalidId,
@@ -257,6 +260,7 @@ impl Coordinator {
                     self.driver(now),
                 );
                 saga.store.clone_from(&self.store);
+
                 let begun = ActiveSaga::begin(saga.with_origin(origin), stored, request);
                 match begun
                     .and_then(|live| self.memory.admit(&live, &self.sagas, true).map(|()| live))
@@ -283,6 +287,7 @@ impl Coordinator {
         self.focus.set(&saga.id);
         let missing = if saga.has_ended() { Refusal::Ended } else { Refusal::UnknownDefinition };
         let definition = self.definitions.of(&saga).ok_or(missing)?;
+
         let order = &match order {
             Order::Reply(reply) => {
                 // It answers an earlier saga with the same id.
@@ -294,16 +299,20 @@ impl Coordinator {
             }
             order => order,
         };
+
+        // The sender of a repeated signal has missed the response, so it gets a success again.
         if order.has_come_before(&saga, &definition, unix_ms(now)) {
             out.push(Effect::Saved { request, id: saga.id, refusal: None });
             return Ok(());
         }
+
         match self.sagas.get(&saga.id) {
             _ if saga.has_ended() => return Err(Refusal::Ended),
             // The service may be working on it at this moment.
             Some(live) if live.is_busy_for(order) => return Err(Refusal::Busy),
             _ => {}
         }
+
         let own =
             self.sagas.get(&saga.id).filter(|live| live.knows_all && live.revision == revision);
         let mut is_unreached = false;
@@ -397,11 +406,15 @@ impl Coordinator {
         let Some(live) = self.sagas.get_mut(id) else { return };
         self.focus.on(&live.saga);
         if live.phase != Phase::Calling(call) {
+            // The response may belong to a parallel step. It is kept until the turn of that step.
             return live.siblings.on_response(call, response);
         }
 
-        if !self.backlog.is_empty() && response.outcome() == Outcome::Succeeded {
-            live.call_queues().iter().for_each(|queues| self.backlog.on_success(queues));
+        if !self.backlog.is_empty()
+            && response.outcome() == Outcome::Succeeded
+            && let Some(queues) = live.call_queues()
+        {
+            self.backlog.on_success(&queues);
         }
 
         let (at, operation) =
@@ -409,6 +422,7 @@ impl Coordinator {
         if live.on_accepted(at, operation, &response, now) {
             return self.save(now, id, out);
         }
+
         let at_ms = unix_ms(now);
         let runs_ahead =
             operation == Operation::Action && live.saga.runs_ahead() && live.saga.is_ready(at + 1);
@@ -419,6 +433,7 @@ impl Coordinator {
             ResponseKind::Refused(why) => live.saga.on_refused(&live.definition, at, &why, at_ms),
             ResponseKind::Unknown(unknown) => return self.on_unknown(now, id, &unknown, out),
         }
+
         live.on_outcome();
         // If this node dies, another one repeats the calls since the last record, and gets the same
         // responses.
@@ -554,6 +569,7 @@ impl Coordinator {
             return;
         };
         self.focus.on(&live.saga);
+
         let is_own = |saga: &Saga| live.is_saved_as(saga, self.epoch);
         match found {
             // The commit that should create it did not take effect.
@@ -566,6 +582,7 @@ impl Coordinator {
                     self.sagas.remove(id);
                     return out.push(Effect::Ended(saga));
                 }
+
                 let refused = live.refused.take();
                 // If a commit that continues it takes effect late, the index lists it with this
                 // driver.
@@ -574,6 +591,7 @@ impl Coordinator {
                     self.sagas.remove(id);
                     return out.push(Effect::Released { id: id.to_owned() });
                 };
+
                 *live = ActiveSaga::new(saga, revision, definition);
                 if let Some(why) = &refused {
                     live.on_refused_record(why, now + REFUSED_PAUSE);
@@ -590,29 +608,37 @@ impl Coordinator {
     fn proceed(&mut self, now: Time, id: &str, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
         self.focus.on(&live.saga);
+
         if live.saga.paused {
             return self.release(id, out);
         }
+
         if now >= live.refused_until && live.deadline().is_some_and(|deadline| deadline <= now) {
             live.abandon("the deadline has passed", now);
             return self.save(now, id, out);
         }
+
         if let Some(until) = live.pauses_until(now) {
             live.phase = Phase::Pausing(until);
             self.wake_ups.insert((until, id.to_owned()));
             return;
         }
+
         // After a refused commit, the stored record can still wait. It may say that its service was
         // never reached.
         if live.on_time(now) || !live.is_listed_below(DRIVEN) {
             return self.save(now, id, out);
         }
+
+        // A parallel step was called before its turn. Its response may have arrived already.
         if let Some((number, response)) = live.take_sibling() {
             live.phase = Phase::Calling(number);
-            return response
-                .into_iter()
-                .for_each(|response| self.on_response(now, id, number, response, out));
+            if let Some(response) = response {
+                self.on_response(now, id, number, response, out);
+            }
+            return;
         }
+
         self.last_call += 1;
         let number = self.last_call;
         let was_queued = live.was_queued;
@@ -622,7 +648,9 @@ impl Coordinator {
             Turn::Now => self.call(now, id, number, out),
             Turn::Later => {
                 live.phase = Phase::Waiting(number);
-                self.wake_ups.extend(live.deadline().map(|deadline| (deadline, id.to_owned())));
+                if let Some(deadline) = live.deadline() {
+                    self.wake_ups.insert((deadline, id.to_owned()));
+                }
             }
             Turn::Full => {
                 live.is_postponed = true;

@@ -483,12 +483,12 @@ impl Definition {
             }
             Kind::Pivot if position > pivot => return Err(StepProblem::SecondPivot),
             Kind::Compensatable if step.undo.is_none() => return Err(StepProblem::NoUndo),
-
             Kind::Pivot | Kind::Retriable | Kind::ReadOnly if step.undo.is_some() => {
                 return Err(StepProblem::UselessUndo);
             }
             _ => {}
         }
+
         if !step.refusals.is_empty() && (position > pivot || step.kind == Kind::Retriable) {
             return Err(StepProblem::RefusalAfterPivot);
         }
@@ -497,10 +497,12 @@ impl Definition {
         if !step.refusals.iter().all(is_word) || !template::fits_header(&step.refusals.join(" ")) {
             return Err(StepProblem::Refusal);
         }
+
         self.check_wait(position)?;
         if let Some(attempts) = step.attempts_max {
             let is_possible =
                 (1..=ATTEMPTS_MAX).contains(&attempts) && position < pivot && !step.waits();
+            // A step that is given up has no result, so its undo must not need one.
             let uses_result = step.check_undo(|path| template::root_of(path) != step.name)
                 == Err(StepProblem::UnknownPlaceholder(step.name.clone()));
             if !is_possible || uses_result {
@@ -512,6 +514,7 @@ impl Definition {
         {
             return Err(StepProblem::Parallel);
         }
+
         // The results of steps that run at the same time are unknown.
         let earlier = &self.steps[..self.first_of_group(position)];
         let is_earlier = |name: &str| earlier.iter().any(|other| other.name == name);

@@ -193,6 +193,7 @@ impl Saga {
             undone_at_ms: None,
             result: Json::Null,
         };
+
         let created_at_ms = driver.since_ms;
         let mut saga = Saga {
             id,
@@ -225,6 +226,7 @@ impl Saga {
             input,
             first_input: None,
         };
+
         saga.advance(definition, created_at_ms);
         saga
     }
@@ -580,6 +582,7 @@ impl Saga {
                 return;
             }
             if definition.steps[first].kind == Kind::OnFailure {
+                // No step has failed, so the step for failures does not run.
                 self.steps[first].state = StepState::Skipped;
                 break;
             }
@@ -601,6 +604,7 @@ impl Saga {
                     step.started_at_ms = Some(at_ms);
                 }
             }
+
             if definition.can_run_ahead(first) {
                 for (step, planned) in self.steps.iter_mut().zip(&definition.steps) {
                     if step.state == StepState::Planned && planned.kind != Kind::OnFailure {
@@ -608,6 +612,8 @@ impl Saga {
                     }
                 }
             }
+
+            // The signal may have arrived before its step started.
             if definition.steps[first].kind == Kind::Wait
                 && self.steps[first].state == StepState::Started
             {

@@ -286,6 +286,7 @@ impl World {
             _ => None,
         };
         if let Some((node, incarnation)) = owner {
+            // A crash loses the events of the node. A stall only delays them.
             if self.nodes[node].incarnation != incarnation {
                 return;
             }
@@ -294,6 +295,7 @@ impl World {
                 return self.after(stalled.as_millis() as u64 + 1, event);
             }
         }
+
         match event {
             Event::Start(saga) => self.on_start(saga),
             Event::Cancel => self.on_cancel(),

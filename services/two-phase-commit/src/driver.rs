@@ -73,6 +73,7 @@ pub async fn commit<L: RecordStore>(
             return Ended { id: String::new(), outcome: Outcome::Aborted, reason };
         }
     };
+
     let mut out = Vec::new();
     let databases = participants.iter().map(|participant| participant.database().clone()).collect();
     let mut coordinator = Coordinator::start(databases, &mut out);
@@ -80,6 +81,7 @@ pub async fn commit<L: RecordStore>(
     let mut reason = None;
     let mut running: FuturesUnordered<BoxFuture<'_, (Input, Option<String>)>> =
         FuturesUnordered::new();
+
     loop {
         for effect in out.drain(..) {
             match effect {
@@ -95,10 +97,13 @@ pub async fn commit<L: RecordStore>(
                 }
             }
         }
+
         let Some((input, why)) = running.next().await else { break };
         reason = reason.or(why);
         coordinator.step(input, &mut out);
     }
+
+    // The futures borrow `id`.
     drop(running);
     Ended { id, outcome, reason }
 }

@@ -191,6 +191,7 @@ impl World {
                 let mut out = Vec::new();
                 coordinator.step(input, &mut out);
                 self.carry_out(number, out);
+
                 self.lost_after = self.lost_after.map(|inputs| inputs.saturating_sub(1));
                 if self.lost_after == Some(0) {
                     self.coordinators.remove(&number);
@@ -222,6 +223,7 @@ impl World {
                 } else {
                     self.record_store.entries(RECORDS, "", usize::MAX)
                 };
+
                 let read = entries.iter().map(|entry| {
                     let record = Record::parse(&entry.value).expect("valid");
                     (entry.key[RECORDS.len()..].to_owned(), (record, entry.revision))
@@ -242,6 +244,7 @@ impl World {
                 self.coordinators.remove(&number);
                 return;
             }
+
             let delay = self.delay();
             match effect {
                 Effect::Save { record, revision } => {
@@ -251,6 +254,7 @@ impl World {
                         self.after(delay, Event::Input { number, input });
                         continue;
                     }
+
                     let is_reported = !self.fails(6);
                     if !is_reported {
                         self.after(30, Event::Input { number, input: Input::SaveUnknown });
@@ -266,6 +270,7 @@ impl World {
                             Input::Prepared { number: database, response: Prepared::Unknown };
                         self.after(100, Event::Input { number, input });
                     }
+                    // A request without a response may have arrived nevertheless.
                     if has_response || self.rng.chance(1, 2) {
                         self.after(delay, Event::Prepare { branch, has_response });
                     }

@@ -55,6 +55,7 @@ impl Sweeper {
     pub fn step(&mut self, now: Time, snapshot: &Snapshot) -> Vec<Action> {
         let mut actions = Vec::new();
         let mut overdue = BTreeSet::new();
+
         for (database, branches) in &snapshot.databases {
             for (branch, _) in branches.iter().filter(|(_, age)| *age >= self.timeout) {
                 let database = database.clone();
@@ -73,11 +74,14 @@ impl Sweeper {
                             });
                             continue;
                         });
+                        // The decision to abort must be saved first, or the coordinator could still
+                        // commit.
                         overdue.insert(branch.id);
                     }
                 }
             }
         }
+
         self.seen.retain(|id, _| snapshot.records.contains_key(id));
         for (id, (record, revision)) in &snapshot.records {
             let seen = self.seen.entry(id.clone()).or_insert((*revision, now));
@@ -85,6 +89,7 @@ impl Sweeper {
                 *seen = (*revision, now);
             }
             let unchanged = now.since(seen.1);
+
             let id = id.clone();
             let revision = *revision;
             let is_overdue = overdue.contains(&id) || unchanged >= self.timeout;
@@ -96,6 +101,7 @@ impl Sweeper {
                 Some(Decision::Commit) if snapshot.has_finished(&id, record) => {
                     actions.push(Action::Forget { id, revision });
                 }
+                // An interrupted coordinator could still prepare, so this record stays longer.
                 Some(Decision::Abort)
                     if unchanged >= LATE && snapshot.has_finished(&id, record) =>
                 {
@@ -104,6 +110,7 @@ impl Sweeper {
                 _ => {}
             }
         }
+
         actions
     }
 }

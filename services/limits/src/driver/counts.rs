@@ -100,6 +100,7 @@ impl Counts {
         if waiting.iter().any(|waiting| waiting.tokens == 0) {
             self.read(name, known).await?;
         }
+
         for _ in 0..ROUNDS_MAX {
             let now = now();
             let mut due = known.due;
@@ -113,6 +114,7 @@ impl Counts {
                 // All are refused. Others make the counter smaller only after the limit was raised.
                 return Ok(counts);
             }
+
             match self.save(name, known, now, due).await {
                 Ok(Committed::At(revision)) => {
                     *known = CachedCounter { due, revision, ..*known };
@@ -125,12 +127,16 @@ impl Counts {
                             return Ok(counts);
                         }
                     });
+                    // The commit may have taken effect. With this revision, the next one has a
+                    // conflict, and the counter is read again.
                     known.revision = UNKNOWN;
                     known.lease = None;
                     return Err(error);
                 }
             }
         }
+
+        tracing::debug!(rounds = ROUNDS_MAX, "gave up counting after repeated conflicts");
         Err(RecordStoreError::Unavailable(
             "too many others change the same counter; make the limit `fast`".to_owned(),
         ))

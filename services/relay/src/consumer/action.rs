@@ -181,6 +181,7 @@ impl Batch {
         let mut attempts = Attempts::new(self.policy);
         let mut failures = 0;
         let mut rng = Rng::new(getrandom::u64().unwrap_or_default());
+
         loop {
             let (reason, pause, may_be_to_blame) = match self.target.post(url, event).await {
                 (Outcome::Published, _) => {
@@ -193,6 +194,7 @@ impl Batch {
                     (reason, retry_after, may_be_to_blame(status))
                 }
             };
+
             let now = Time::default() + started.elapsed();
             let fails_for_all = self.fails_for_all.load(Ordering::Relaxed);
             let pause_max = match attempts.on_failure(now, may_be_to_blame, fails_for_all) {
@@ -204,6 +206,7 @@ impl Batch {
                     )));
                 }
             };
+
             failures += 1;
             self.metrics.failures.fetch_add(1, Ordering::Relaxed);
             tracing::warn!(
@@ -212,10 +215,9 @@ impl Batch {
                 failures,
                 "the service does not accept a message yet"
             );
-            tokio::time::sleep(
-                pause.unwrap_or_else(|| BACKOFF.pause(failures, &mut rng)).min(pause_max),
-            )
-            .await;
+
+            let pause = pause.unwrap_or_else(|| BACKOFF.pause(failures, &mut rng));
+            tokio::time::sleep(pause.min(pause_max)).await;
         }
     }
 }

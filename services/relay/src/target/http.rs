@@ -90,8 +90,10 @@ impl HttpTarget {
             Some((login, hosts)) => (Some(user_and_password(login)), hosts),
             None => (None, authority),
         };
+
         let host = |host: &str| {
             let origin = format!("{scheme}://{host}");
+            // A URI cannot contain placeholders, so an example is checked instead.
             let example = origin.replace(KIND, "x") + &path.replace(['{', '}'], "x");
             let uri: Uri = example.parse().map_err(|_| "this is not a URL")?;
             if uri.host().is_none_or(str::is_empty) {
@@ -102,11 +104,13 @@ impl HttpTarget {
         };
         let id = id_of(scheme, hosts, path)?;
         let hosts = hosts.split(',').map(host).collect::<Result<_, _>>()?;
+
         if scheme == "https" && Connector::new(tls, &[]).is_err() {
             return Err(
                 "the certificates for TLS cannot be read: check --cacert, --cert and --key",
             );
         }
+
         Ok(HttpTarget {
             id,
             client: HttpClient::new(tls.clone(), CONNECT_TIMEOUT),

@@ -127,22 +127,22 @@ impl Caller {
             let deadline = upstream.on_request(self.time(now), callers);
             let may_repeat = options.repeat != Repeat::Never && upstream.can_repeat();
             let is_callers_deadline = callers == Some(deadline);
-            let attempts = 0;
-            let counted = 0;
-            let unreached = Vec::new();
             Attempts {
                 deadline,
                 is_callers_deadline,
                 options: &options,
                 may_repeat,
-                attempts,
-                counted,
-                unreached,
+                attempts: 0,
+                counted: 0,
+                unreached: Vec::new(),
             }
         };
+
         let first = self.admit(now, None, &mut call)?;
         let mut sent = self.send(&mut attempt, now, first, &mut call);
         loop {
+            // A hedge runs while the first attempt may still take effect, so it needs a request
+            // that can always be repeated.
             let slow = match options.repeat {
                 Repeat::Always if call.may_repeat => self.upstream().hedge_after(),
                 _ => None,
@@ -160,6 +160,7 @@ impl Caller {
                     Box::pin(self.hedged(sent, slow, second)).await
                 }
             };
+
             let may_help = match options.repeat {
                 _ if outcome == Outcome::Succeeded || !call.may_repeat => false,
                 Repeat::IfUnreached => outcome == Outcome::Unreached,
@@ -168,6 +169,7 @@ impl Caller {
             if !may_help {
                 return response;
             }
+
             let Some(admitted) = self.next(outcome, host, &mut call).await else { return response };
             sent = self.send(&mut attempt, Instant::now(), admitted?, &mut call);
         }

@@ -422,6 +422,7 @@ impl ActiveSaga {
     pub(super) fn on_order(&mut self, order: &Order, now: Time) -> Result<(), Refusal> {
         let at_ms = unix_ms(now);
         order.check(self.definition.result_len_max_bytes())?;
+
         let note = match order {
             Order::Cancel { reason } => {
                 self.cancel(reason, now)?;
@@ -456,6 +457,7 @@ impl ActiveSaga {
                 }
                 self.saga.on_signal(&self.definition, step, signal.clone(), at_ms)?;
                 self.saga.add_note(at_ms, format!("a signal for {step} arrives"));
+                // A signal is no decision of an operator, so a paused saga stays paused.
                 return Ok(());
             }
             Order::Edit { reason, input } => {
@@ -468,19 +470,24 @@ impl ActiveSaga {
             Order::Reply(_) => unreachable!("the coordinator has turned it into a signal"),
             Order::Retry if self.saga.restored => return Err(Refusal::Restored),
             Order::Retry => {
-                let started =
-                    self.saga.steps.iter_mut().filter(|step| step.state == StepState::Started);
-                started.for_each(|step| (step.sent_at_ms, step.unanswered) = (None, 0));
+                for step in &mut self.saga.steps {
+                    if step.state == StepState::Started {
+                        step.sent_at_ms = None;
+                        step.unanswered = 0;
+                    }
+                }
                 "an operator wants another attempt".to_owned()
             }
             Order::Pause => "an operator pauses it".to_owned(),
             Order::Resume => "an operator resumes it".to_owned(),
         };
+
         // Other orders are also given to many sagas at once, without a look at their services.
         let decides = matches!(order, Order::Resume | Order::Cancel { .. } | Order::NotDone { .. });
         if decides && self.saga.restored {
             self.saga.take_held_signal(&self.definition, at_ms);
         }
+        // Each order but `Pause` resumes the saga. After a restore, only a decision does.
         if decides || !self.saga.restored {
             self.saga.set_paused(*order == Order::Pause);
             self.saga.forget_failures();
@@ -566,6 +573,7 @@ impl ActiveSaga {
     ) -> Result<ServiceCall, String> {
         #[cfg(test)]
         assert!(self.saga.input.get("injected bug").is_none(), "an injected bug");
+
         let definition = self.definition.clone();
         let step = &definition.steps[at];
         let url = template::url(url_of(step, operation), &self.saga.values())?;
@@ -577,6 +585,7 @@ impl ActiveSaga {
             (Some(body), _) => Some(template::value(body, &self.saga.values())?),
             (None, _) => Some(self.saga.input.clone()),
         };
+
         let run = self.saga.run();
         let refusals = self.saga.refusals(&definition, at, operation).to_vec();
         let record = &mut self.saga.steps[at];
@@ -588,6 +597,7 @@ impl ActiveSaga {
         let mut idempotency_key =
             idempotency_key(&self.saga.id, &run, &step.name, operation.name());
         bug!(KEY_PER_ATTEMPT, idempotency_key += &format!("/{attempts}"));
+
         Ok(ServiceCall {
             saga: self.saga.id.clone(),
             definition: self.saga.definition.clone(),
@@ -617,22 +627,24 @@ impl ActiveSaga {
         let value = Bytes::from(serde_json::to_vec(&self.saga).expect("a record is plain data"));
         let len_bytes = value.len();
         let locks = self.saga.locks.iter().map(|lock| lock_key(lock));
+
         if self.is_new() {
             for key in locks.clone() {
                 commit.conditions.push(Condition { key: key.clone(), revision: 0 });
                 bug!(LOCK_IGNORED, drop(commit.conditions.pop()));
-                let holder = Bytes::copy_from_slice(self.saga.id.as_bytes());
-                commit.writes.extend((!self.saga.has_ended()).then_some(Write::Put {
-                    key,
-                    value: holder,
-                    lease: None,
-                }));
+                // A saga that ends with its first record has nothing to lock anymore.
+                if !self.saga.has_ended() {
+                    let holder = Bytes::copy_from_slice(self.saga.id.as_bytes());
+                    commit.writes.push(Write::Put { key, value: holder, lease: None });
+                }
             }
         } else if self.saga.has_ended() {
             commit.writes.extend(locks.map(|key| Write::Delete { key }));
         }
+
         commit.conditions.push(Condition { key: running.clone(), revision: self.revision });
         if self.is_new() {
+            // The id must not belong to a saga that has ended, either.
             commit.conditions.push(Condition { key: ended.clone(), revision: 0 });
         }
         bug!(
@@ -644,6 +656,7 @@ impl ActiveSaga {
             .clone()
             .filter(|condition| !commit.conditions.contains(condition));
         commit.conditions.extend(exists);
+
         commit.writes.extend(changes(&self.listed, &self.saga.index_entries()));
         if self.saga.has_ended() {
             commit.writes.push(Write::Put { key: ended, value, lease: retention });

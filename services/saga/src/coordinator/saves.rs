@@ -50,6 +50,7 @@ impl Saves {
         if !self.committing.is_empty() {
             return None;
         }
+
         let mut commit = Commit::default();
         let mut len_bytes = 0;
         let mut locks = BTreeSet::new();
@@ -64,6 +65,7 @@ impl Saves {
                 continue;
             }
             locks.extend(live.saga.locks.iter());
+
             // Until there is a lease for this time, the longest one is good enough.
             let lease = retention.get(&live.definition.retention());
             let lease = lease.or_else(|| retention.values().next_back()).copied();
@@ -71,6 +73,8 @@ impl Saves {
             let writes = commit.writes.len();
             focus.on(&live.saga);
             len_bytes += live.write(lease, &mut commit);
+
+            // A record that does not fit waits for the next commit, unless it is the first one.
             let operations = commit.conditions.len().max(commit.writes.len());
             if (len_bytes > LEN_MAX_BYTES || operations > OPERATIONS_MAX)
                 && !self.committing.is_empty()
@@ -83,6 +87,7 @@ impl Saves {
             self.committing.push(id);
         }
         self.changed.extend(later);
+
         if self.committing.is_empty() {
             return None;
         }

@@ -201,6 +201,7 @@ impl Services {
             saga: caller.saga.to_owned(),
             failed_at: caller.failed_at,
         };
+
         let queue = service
             .queues
             .iter_mut()
@@ -213,6 +214,7 @@ impl Services {
             queue.waiting.push_back(call());
             return Turn::Later;
         }
+
         match service.admit(now, url_hash, lane) {
             Ok(attempt) => {
                 let in_flight = CallInFlight {
@@ -271,12 +273,14 @@ impl Services {
         is_waiting: impl Fn(u64, &str) -> bool,
     ) -> Option<(u64, String, Turn)> {
         let service = self.by_host.get_mut(host)?;
+        // The queues take turns: each one moves to the back after it was tried.
         for _ in 0..service.queues.len() {
             let mut queue = service.queues.pop_front()?;
             while queue.waiting.front().is_some_and(|call| !is_waiting(call.number, &call.saga)) {
                 queue.waiting.pop_front();
             }
             let Some(call) = queue.waiting.pop_front() else { continue };
+
             let url_hash = queue.url_hash;
             // The URL may have worked since the call began to wait.
             let lane = service.lane(url_hash, call.failed_at);
@@ -299,6 +303,7 @@ impl Services {
                     continue;
                 }
             };
+
             if !queue.waiting.is_empty() {
                 service.queues.push_back(queue);
             }

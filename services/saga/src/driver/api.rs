@@ -78,6 +78,7 @@ async fn handle(
     let body = request.body();
     let store = &*sagas.record_store;
     let store_failed = |error| api::failed(&error);
+
     match action {
         Action::PutChoreography => {
             permit(sagas, Right::DefineChoreography, name)?;
@@ -97,6 +98,7 @@ async fn handle(
                 .await
                 .map_err(store_failed)
         }
+
         Action::ListDefinitions => list_definitions(sagas).await,
         Action::PutDefinition => {
             permit(sagas, Right::Define, name)?;
@@ -106,9 +108,11 @@ async fn handle(
             get_definition(sagas, name, version(query).map_err(invalid)?).await
         }
         Action::DeleteDefinition => delete_definition(sagas, name, query).await,
+
         Action::PutService => set_service(sagas, name, body).await,
         Action::ListServices => list_services(sagas).await,
         Action::DeleteService => delete_service(sagas, name).await,
+
         Action::ListSagas => list(sagas, query).await,
         Action::ChangeSagas => operate_all(sagas, query, body).await,
         Action::PauseSaga
@@ -346,6 +350,7 @@ async fn begin(
             }
         },
     };
+
     let wait = match query.value("wait").map(str::parse) {
         None => None,
         Some(Ok(seconds)) => Some(Duration::from_secs(seconds).min(WAIT_MAX)),
@@ -353,6 +358,7 @@ async fn begin(
             return json_error(ErrorCode::InvalidRequest, "`wait` must be a number of seconds");
         }
     };
+
     let parent = request.headers().get(TRACEPARENT).map(http::HeaderValue::as_bytes);
     let mut span = sagas
         .caller
@@ -370,8 +376,10 @@ async fn begin(
             Err(error) => span.fail(error.to_string()),
         }
     }
+
     match started {
         Ok(started) => match &started.saga {
+            // A user who may start sagas, but not read them, gets only the id and the status.
             Some(saga) if !sagas.client.may(Right::Read, definition) => {
                 let status = if saga.has_ended() { StatusCode::OK } else { StatusCode::ACCEPTED };
                 json_response(status, &StartedSaga::Brief { id: &saga.id, status: saga.status })

@@ -153,16 +153,14 @@ impl Choreographies {
             let lease = Some(self.leases.take(record_store).await?);
             let mut writes =
                 vec![Write::Put { key: key.clone(), value: json_of(&instance), lease }];
-            writes.extend(
-                listed_ms
-                    .filter(|_| listed_ms != due_ms)
-                    .map(|ms| Write::Delete { key: index_key(ms) }),
-            );
-            writes.extend(due_ms.map(|ms| Write::Put {
-                key: index_key(ms),
-                value: Bytes::new(),
-                lease,
-            }));
+            if let Some(ms) = listed_ms
+                && listed_ms != due_ms
+            {
+                writes.push(Write::Delete { key: index_key(ms) });
+            }
+            if let Some(ms) = due_ms {
+                writes.push(Write::Put { key: index_key(ms), value: Bytes::new(), lease });
+            }
 
             let conditions = vec![Condition { key: key.clone(), revision }];
             match record_store.commit(Commit { conditions, writes }).await {
@@ -174,6 +172,7 @@ impl Choreographies {
                 }
             }
         }
+
         Err(RecordStoreError::Unavailable(
             "too many others change this instance at once".to_owned(),
         ))

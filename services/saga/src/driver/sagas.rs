@@ -260,14 +260,18 @@ impl Sagas {
         let mut sent = self.send(definition, id, &input, &origin, wait.is_some()).await?;
         if sent.refusal == Some(Refusal::UnknownDefinition) {
             // Another node may have saved it a moment ago.
+            tracing::debug!("reading the definitions again for a saga with an unknown definition");
             self.refresh().await;
             sent = self.send(definition, Some(sent.id), &input, &origin, wait.is_some()).await?;
         }
+
+        // A client that waits for the end of its saga also waits for the locks of other sagas.
         let deadline = Instant::now() + wait.unwrap_or_default();
         while sent.refusal == Some(Refusal::Locked) && Instant::now() < deadline {
             sleep(POLL).await;
             sent = self.send(definition, Some(sent.id), &input, &origin, wait.is_some()).await?;
         }
+
         let Sent { id, refusal, end } = sent;
         match refusal {
             // It may have been started before the definition changed.
@@ -293,6 +297,7 @@ impl Sagas {
                 }
             }
         }
+
         let saga = self.wait(&id, deadline).await?;
         Ok(Started { id, saga })
     }
@@ -470,8 +475,10 @@ impl Sagas {
         // An id is looked up, because a page covers only a part of many sagas.
         let mut items = Vec::new();
         let exact_id = filter.search.as_deref().filter(|text| is_valid_id(text));
-        if let Some(id) = exact_id.filter(|_| page.after.is_empty()) {
-            items.extend(self.get(id).await?.filter(&mut is_listed).map(&mut item));
+        if let Some(id) = exact_id.filter(|_| page.after.is_empty())
+            && let Some(saga) = self.get(id).await?.filter(&mut is_listed)
+        {
+            items.push(item(saga));
         }
 
         let mut read = 0;
@@ -486,6 +493,7 @@ impl Sagas {
                 }
 
                 for entry in entries {
+                    // `STUCK` is an index, whose entries do not contain the records.
                     let indexed =
                         if *prefix == STUCK { self.running(id_of(&entry)).await? } else { None };
                     let record = indexed.as_ref().unwrap_or(&entry);
@@ -498,7 +506,9 @@ impl Sagas {
 
                     read += if *prefix == STUCK { LOOKUP_COST } else { 1 };
                     read_len_bytes += record.value.len();
-                    items.extend(saga.map(&mut item));
+                    if let Some(saga) = saga {
+                        items.push(item(saga));
+                    }
                     last = entry.key;
                 }
             }

@@ -214,6 +214,7 @@ impl Engine {
     }
 
     async fn register(&self) -> Result<Driver, RecordStoreError> {
+        // Sagas that must not continue are parked before this driver can take them over.
         if let Some(store) = &self.store {
             restores::adopt(&*self.sagas.record_store, store, &self.node).await?;
         }
@@ -229,6 +230,7 @@ impl Engine {
                 "a commit without conditions was rejected".to_owned(),
             ));
         };
+
         let mut driver = Driver {
             sagas: self.sagas.clone(),
             coordinator: Coordinator::new(
@@ -254,12 +256,14 @@ impl Engine {
             retention_due: Instant::now() + RETENTION_RENEWAL,
             ended: 0,
         };
+
         driver.coordinator.set_store(self.store.clone().unwrap_or_default());
         driver.coordinator.set_recorder(self.crashes.clone());
         driver.learn(
             &definitions::read(&*self.sagas.record_store, Freshness::Linearizable).await?.0,
             true,
         );
+
         for time in driver.coordinator.retention() {
             let lease = self.sagas.record_store.lease(time + RETENTION_SLACK).await?;
             driver.step(Input::Retention { time, lease });
@@ -390,6 +394,7 @@ impl Driver {
     fn step(&mut self, input: Input) {
         let mut out = Vec::new();
         self.coordinator.step(self.clock.now(), input, &mut out);
+
         for effect in out {
             match effect {
                 Effect::Commit(commit) => {
@@ -432,6 +437,7 @@ impl Driver {
                 }
                 Effect::Released { id } => {
                     self.idle_rounds = 0;
+                    // The clients that wait for its end now poll the store.
                     self.waiting.remove(&id);
                 }
             }
@@ -449,15 +455,20 @@ impl Driver {
             }
             Event::Definitions(definitions, waiting) => {
                 let before = self.coordinator.retention();
-                definitions.iter().for_each(|entries| self.learn(entries, !waiting.is_empty()));
-                self.coordinator
-                    .retention()
-                    .difference(&before)
-                    .for_each(|time| self.renew_retention(*time));
+                if let Some(entries) = &definitions {
+                    // A read is linearizable only if a caller waits for it.
+                    let is_newest = !waiting.is_empty();
+                    self.learn(entries, is_newest);
+                }
+                for time in self.coordinator.retention().difference(&before) {
+                    self.renew_retention(*time);
+                }
+
                 for done in waiting {
                     // The caller may have stopped waiting.
                     let _ = done.send(());
                 }
+                // These callers came during the read, so they need another one.
                 if let Some(next) = self.refreshing.take().filter(|next| !next.is_empty()) {
                     self.refresh(next);
                 }
@@ -467,6 +478,7 @@ impl Driver {
                 self.is_maintenance_running = false;
                 let Ok(drivers) = drivers else { return self.search.sweep_soon() };
                 if drivers != self.drivers {
+                    tracing::debug!(drivers = drivers.len(), "the drivers of sagas have changed");
                     self.drivers = drivers;
                     self.search.sweep_soon();
                 }
@@ -549,11 +561,15 @@ impl Driver {
             && replies.is_empty();
         self.idle_rounds = if is_idle { self.idle_rounds + 1 } else { 0 };
         self.share_replies(replies);
+
         if self.retention_due <= Instant::now() || self.ended >= LEASE_KEYS_MAX {
             self.ended = 0;
             self.retention_due = Instant::now() + RETENTION_RENEWAL;
-            self.coordinator.retention().into_iter().for_each(|time| self.renew_retention(time));
+            for time in self.coordinator.retention() {
+                self.renew_retention(time);
+            }
         }
+
         // Nothing else is in this task, so nothing delays it. After an error, the next round tries
         // again.
         if !std::mem::replace(&mut self.is_renewing, true) {
@@ -563,6 +579,7 @@ impl Driver {
                 Event::Renewed(record_store.renew(lease).await.unwrap_or(true))
             });
         }
+
         if self.refreshing.is_none() {
             self.refresh(Vec::new());
         }
@@ -575,6 +592,7 @@ impl Driver {
                 Event::Maintained(entries, sweep::drivers(&*record_store).await)
             });
         }
+
         if self.search.begin_census() {
             let record_store = self.sagas.record_store.clone();
             let turns = self.turns();
@@ -582,6 +600,7 @@ impl Driver {
                 Event::Census(sweep::census(&*record_store, &turns).await.ok())
             });
         }
+
         self.idle_rounds > IDLE_ROUNDS_MAX
     }
 }
