@@ -57,10 +57,12 @@ impl Args {
             // Wrong arguments must not change the authority.
             cluster::Cluster::read(&self.dir, &nodes)?;
         }
+
         let mut directory = Directory::open(&self.dir, self.renew, self.authority)?;
         let cluster = directory.cluster(&nodes)?;
         let has_new_name = directory.add_names(&self.certificate_name)?;
         let written = directory.write(&nodes, &cluster)?;
+
         if self.json {
             return Ok(print_json(&json!({ "dir": self.dir, "written": written }))?);
         }
@@ -69,6 +71,7 @@ impl Args {
             return Ok(());
         }
         println!("wrote {} to {}/", counted(written.len(), "file", "files"), self.dir.display());
+
         let is_new = |node: &&Node| {
             written.iter().any(|path| path.ends_with(Path::new(&node.name).join(CONFIG_FILE)))
         };
@@ -85,6 +88,7 @@ impl Args {
         } else if joining.is_empty() && nodes.iter().any(|node| is_new(&node)) {
             self.print_start(&nodes);
         }
+
         if !joining.is_empty() {
             self.print_joining(&joining);
             for file in directory.outdated(&written) {

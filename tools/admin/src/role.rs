@@ -147,6 +147,7 @@ impl Args {
                     return deleted("role", &name, self.json);
                 }
             };
+
             show(&client, names, self.json).await
         })
     }

@@ -144,6 +144,7 @@ fn print_clients(survey: &Survey) {
     ];
     let mut busy =
         vec![["BUSY CLIENT", "REQUESTS/S", "NODE", "USER", "KEYSPACE"].map(str::to_owned)];
+
     // Clients choose some of these texts, so they must not control the terminal.
     let printable = |cell: String| cell.replace(char::is_control, "?");
     for status in survey.statuses() {
@@ -153,34 +154,32 @@ fn print_clients(survey: &Survey) {
             let when =
                 format!("{} ago", time(survey.health.unix_s.saturating_sub(unix_s).max(1) * 1000));
             let took = format!("{} ms", took_us / 1000);
-            slow.push(
-                [
-                    command,
-                    or_dash(key),
-                    took,
-                    cause,
-                    when,
-                    status.name.clone(),
-                    client.address,
-                    or_dash(client.user),
-                    client.keyspace,
-                ]
-                .map(printable),
-            );
+            let row = [
+                command,
+                or_dash(key),
+                took,
+                cause,
+                when,
+                status.name.clone(),
+                client.address,
+                or_dash(client.user),
+                client.keyspace,
+            ];
+            slow.push(row.map(printable));
         }
+
         for ClientLoad { client, requests_per_s } in status.busiest_clients.iter().cloned() {
-            busy.push(
-                [
-                    client.address,
-                    grouped(requests_per_s),
-                    status.name.clone(),
-                    or_dash(client.user),
-                    client.keyspace,
-                ]
-                .map(printable),
-            );
+            let row = [
+                client.address,
+                grouped(requests_per_s),
+                status.name.clone(),
+                or_dash(client.user),
+                client.keyspace,
+            ];
+            busy.push(row.map(printable));
         }
     }
+
     println!();
     if slow.len() == 1 {
         println!("no slow requests");
@@ -199,6 +198,7 @@ fn print_usage(status: &NodeStatus) {
         [name, memory, disk, history, quota]
     };
     let in_memory = |name: &str, len_bytes| row(name.to_owned(), [len_bytes, None, None, None]);
+
     let mut rows = vec![
         [&format!("ON {}", status.name), "MEMORY", "DISK", "HISTORY", "QUOTA"].map(str::to_owned),
     ];
@@ -211,6 +211,7 @@ fn print_usage(status: &NodeStatus) {
             [data, Some(keyspace.tables_len_bytes), history, quota],
         ));
     }
+
     for user in &memory.users {
         let owner = user
             .name
@@ -221,6 +222,7 @@ fn print_usage(status: &NodeStatus) {
             Some(user.memory_bytes),
         ));
     }
+
     let known =
         memory.data_bytes + memory.storage_bytes + memory.request_bytes + memory.client_bytes;
     rows.push(in_memory("long requests and responses", Some(memory.request_bytes)));
@@ -230,6 +232,7 @@ fn print_usage(status: &NodeStatus) {
         memory.resident_bytes.map(|all| all.saturating_sub(known)),
     ));
     rows.push(row("all".to_owned(), [memory.resident_bytes, None, None, memory.max_bytes]));
+
     println!();
     print_columns(&rows);
 }

@@ -174,6 +174,7 @@ impl Args {
                     (name, None)
                 }
             };
+
             let mut user = describe(&client, name).await?;
             user["password"] = json!(password);
             print(&user, self.json)

@@ -77,12 +77,14 @@ async fn flow(
     let mut buffer = vec![0; PART_LEN_BYTES];
     let mut has_ended = false;
     let mut is_changed = true;
+
     loop {
         if is_changed {
             let current = toxics.borrow_and_update().clone();
             let acts = |toxic: &&Toxic| toxic.stream == stream && toxic.is_active;
             link.set_toxics(now(), current.iter().filter(acts).cloned());
         }
+
         while let Some(item) = link.pop(now()) {
             let written = match item {
                 Item::Data(data) => to.write_all(&data).await,
@@ -97,6 +99,7 @@ async fn flow(
                 return Ended::Closed;
             }
         }
+
         let next = link.next_deadline().map(|at| start + Duration::from_nanos(at.0));
         is_changed = tokio::select! {
             read = from.read(&mut buffer), if !has_ended && link.has_capacity() => {

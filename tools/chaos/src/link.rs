@@ -191,6 +191,7 @@ impl Stage {
             self.release(now, item);
             return 0;
         }
+
         let arrived = len(&item);
         match (self.toxic.kind.clone(), item) {
             (Kind::SlowClose { delay }, Item::End) => {
@@ -225,6 +226,7 @@ impl Stage {
                 return arrived;
             }
             (Kind::ResetPeer { timeout }, Item::Data(_)) => {
+                // The time until the reset begins with the first data.
                 if self.passed == 0 {
                     self.release(now + Duration::from_millis(timeout), Item::Reset);
                 }
@@ -251,6 +253,7 @@ impl Stage {
                 return lost;
             }
         }
+
         self.act(arrived);
         0
     }

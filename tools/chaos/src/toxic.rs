@@ -172,6 +172,7 @@ impl Toxic {
             start_after: Option<u64>,
             duration: Option<u64>,
         }
+
         let sent = Sent::deserialize(body).map_err(|error| ToxicError::Body(error.to_string()))?;
         let (stream, stream_name) = match sent.stream.to_ascii_lowercase().as_str() {
             "upstream" => (Stream::Upstream, "upstream"),
@@ -181,6 +182,7 @@ impl Toxic {
         if !TYPES.contains(&sent.kind.as_str()) {
             return Err(ToxicError::Type);
         }
+
         let name =
             if sent.name.is_empty() { format!("{}_{stream_name}", sent.kind) } else { sent.name };
         let kind = kind(&sent.kind, &sent.attributes.unwrap_or_default())?;
@@ -189,11 +191,13 @@ impl Toxic {
                 "contains is longer than {TEXT_LEN_MAX_BYTES} bytes"
             )));
         }
+
         let start_after = sent.start_after.unwrap_or(0);
         if start_after.max(sent.duration.unwrap_or(0)) > VALUE_MAX {
             return Err(ToxicError::Body(format!("start_after or duration is above {VALUE_MAX}")));
         }
         let is_timed = start_after > 0 || sent.duration.is_some();
+
         Ok(Toxic {
             name: name.into(),
             stream,

@@ -36,12 +36,13 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
                     }
                     // The path may have been removed from the configuration.
                     None if host.is_down => {
-                        drop(upstream.caller.upstream().set_down(&host.host, false))
+                        upstream.caller.upstream().set_down(&host.host, false);
                     }
                     None => {}
                 }
             }
         }
+
         while let Some(Ok((name, upstream, host, is_well))) = checks.join_next().await {
             let suspect = (name, host);
             let is_down = !is_well && suspects.contains(&suspect);
@@ -55,12 +56,15 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
                 };
                 tracing::info!(upstream = name, %host, "{text}");
             }
+
             if is_well {
-                suspects.remove(&suspect)
+                suspects.remove(&suspect);
             } else {
-                suspects.insert(suspect)
-            };
+                suspects.insert(suspect);
+            }
         }
+
+        // The pause must not keep a table alive that a reload has replaced.
         drop(table);
         tokio::time::sleep(INTERVAL).await;
     }

@@ -67,6 +67,7 @@ impl Proxy {
         let is_grpc = present.has(KnownHeader::ContentType) && headers::is_grpc(request.headers());
         let upload = request.body_mut().share();
         let options = Options { upload, ..options(&request, present, route) };
+
         let upgrade = present.has(KnownHeader::Upgrade) && request.version() == Version::HTTP_11;
         // With another protocol, such as h2c, a client could send requests past the routes and
         // their limits.
@@ -75,6 +76,7 @@ impl Proxy {
         let upgrade =
             upgrade.then(|| request.headers().get(UPGRADE).filter(is_websocket).cloned()).flatten();
         let client_side = upgrade.is_some().then(|| hyper::upgrade::on(&mut *request));
+
         let context = request.extensions().get::<TraceContext>().copied();
         request.extensions_mut().clear();
         headers::forward(&mut request, present, client);
@@ -82,10 +84,12 @@ impl Proxy {
             request.headers_mut().insert(TRACEPARENT, trace::header(context));
         }
         route.request_headers.apply(request.headers_mut());
+        // These headers apply to one hop only, so they were removed above.
         if let Some(upgrade) = upgrade {
             request.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
             request.headers_mut().insert(UPGRADE, upgrade);
         }
+
         let mut response = match self.send(route, options, request, is_grpc, context).await {
             Ok(response) => response,
             Err((status, text, retry_after)) => {
@@ -95,6 +99,7 @@ impl Proxy {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return response;
         }
+
         let Some(client) = client_side else {
             let text = "the service changed the protocol, but the client did not ask for it";
             return refused(is_grpc, StatusCode::BAD_GATEWAY, text, None);

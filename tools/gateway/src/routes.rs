@@ -48,6 +48,7 @@ impl Route {
         };
         let request_headers = rules(&config.request_headers, &config.path)?;
         let response_headers = rules(&config.response_headers, &config.path)?;
+
         let once = config.idempotency.as_ref().zip(store.clone()).map(|(config, store)| {
             let header = config.caller.clone();
             let caller = move |parts: &Parts| {
@@ -59,9 +60,11 @@ impl Route {
                 Keys::new(Arc::new(store)).with_prefix(crate::store::RECORDS),
                 caller,
             );
+            // A token can change between a request and its repetition.
             let has_tokens = config.caller.eq_ignore_ascii_case("authorization");
             Arc::new(if has_tokens { layer.with_changing_callers() } else { layer })
         });
+
         let mut prefix = plain(&config.path).unwrap_or_default().into_owned();
         prefix.pop_if(|last| *last == b'/');
         let config = config.clone();
@@ -133,10 +136,12 @@ impl Table {
             let kept = old.and_then(|old| old.upstreams.get(name));
             upstreams.insert(name.clone(), Upstream::new(name, new, kept)?);
         }
-        let health = config
+        let health: BTreeMap<_, _> = config
             .upstreams
             .iter()
-            .filter_map(|(name, new)| Some((name.clone(), new.health.clone()?)));
+            .filter_map(|(name, new)| Some((name.clone(), new.health.clone()?)))
+            .collect();
+
         let kept = old
             .and_then(|old| old.store.as_ref())
             .filter(|(old, _)| Some(old) == config.store.as_ref());
@@ -146,6 +151,7 @@ impl Table {
             (None, Some(new)) => Some((new.clone(), store::connect(new)?)),
             (None, None) => None,
         };
+
         let mut routes: Vec<Arc<Route>> = Vec::new();
         for config in &config.routes {
             let upstream = upstreams[&config.upstream].clone();
@@ -159,22 +165,21 @@ impl Table {
                 None => Arc::new(Route::new(config, upstream, client)?),
             });
         }
+        // The most specific routes come first: those with a host, then those with longer prefixes.
         routes.sort_by_key(|route| {
             (route.config.host.is_none(), std::cmp::Reverse(route.prefix.len()))
         });
+
         let access_log = match &config.access_log {
             AccessLogConfig::Off => None,
             AccessLogConfig::Events => Some(AccessLog::Events),
             AccessLogConfig::Combined(path) => {
-                let opened = AccessLog::combined(path);
-                Some(
-                    opened
-                        .map_err(|source| ConfigError::AccessLog { path: path.clone(), source })?,
-                )
+                let failed = |source| ConfigError::AccessLog { path: path.clone(), source };
+                Some(AccessLog::combined(path).map_err(failed)?)
             }
         };
         let access_log = access_log.map(Arc::new);
-        let health: BTreeMap<_, _> = health.collect();
+
         let tunnel_timeout = Duration::from_secs(config.websocket_idle_s.get().into());
         Ok(Table { upstreams, health, store, routes, access_log, tunnel_timeout })
     }

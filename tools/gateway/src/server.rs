@@ -205,6 +205,7 @@ where
             Ok::<_, Infallible>(response.map(|body| SlotBody { body, slot, entry, _span: span }))
         }
     });
+
     let mut builder = Builder::new(TokioExecutor::new());
     // Most messages are short, and copying them into one buffer costs less than `writev`.
     builder.http1().writev(false).timer(HeadTimer::default()).header_read_timeout(IDLE_TIMEOUT);
@@ -216,6 +217,7 @@ where
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
     let mut connection =
         pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+
     let ending = async {
         tokio::select! {
             () = stopped(&mut stop) => {}
@@ -237,6 +239,7 @@ where
     if let Err(error) = ended {
         tracing::debug!(%error, "a connection ended");
     }
+
     if let Some(tunnel) = client.tunnel.get() {
         tunnel.join(stopped(&mut stop)).await;
     }

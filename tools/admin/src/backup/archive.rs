@@ -115,6 +115,7 @@ impl<'a> Archive<'a> {
                 "the cluster has no continuous backup: start one with `quorate backup enable`, or read an earlier one with --from",
             ));
         }
+
         let scratch = TempDir::with_prefix("quorate-restore-")?;
         let engine = DiskEngine::new(&scratch.path().join("tables"), TableOptions::default())
             .map_err(failed)?;
@@ -135,8 +136,11 @@ impl<'a> Archive<'a> {
             engine,
             scratch,
         };
+
         archive.refresh()?;
-        archive.fork.iter().for_each(|fork| eprintln!("warning: {fork}; its data is not read"));
+        if let Some(fork) = &archive.fork {
+            eprintln!("warning: {fork}; its data is not read");
+        }
         for name in &archive.damaged_manifests {
             eprintln!(
                 "warning: the object {name} is missing or damaged, so the newest moments may be lost"
@@ -222,6 +226,7 @@ impl<'a> Archive<'a> {
         if all.iter().all(|keyspace| keyspace.last_moment(at_ms).is_none()) {
             return Ok(all.swap_remove(0));
         }
+
         // Only the catalog knows when a name has changed hands. After a conversion, the old shards
         // stay in the backup, and the new ones have no moment until their first snapshot.
         let has_catalog = self
@@ -239,10 +244,12 @@ impl<'a> Archive<'a> {
         let serving = catalog.get(name);
         let wanted =
             serving.map(|serving| replaced_later(&metadata, name, at_ms).unwrap_or(serving.id));
+
         all.retain(|keyspace| keyspace.last_moment(at_ms).is_some());
         if let Some(at) = all.iter().position(|keyspace| Some(keyspace.declaration.id) == wanted) {
             return Ok(all.swap_remove(at));
         }
+
         if let Some(converted) = serving.filter(|serving| serving.lineage() != serving.id) {
             let first = self
                 .manifest
@@ -257,6 +264,7 @@ impl<'a> Archive<'a> {
                  shards. {next}. Moments before the job can be restored with --at; `quorate job list` shows its time"
             )));
         }
+
         Ok(all.pop().expect("one has the moment"))
     }
 

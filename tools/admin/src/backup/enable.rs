@@ -56,49 +56,57 @@ impl Args {
         let Context { runtime, api, .. } = context;
         let begun: BackupInfo = runtime.block_on(api.get("/v1/backup"))?;
         let mut destination = self.access.destination(&self.url)?;
-        destination
-            .old_keys
-            .extend(self.old_encryption_key_file.as_deref().map(read_key).transpose()?);
+        if let Some(file) = self.old_encryption_key_file.as_deref() {
+            destination.old_keys.push(read_key(file)?);
+        }
         if destination.key.as_ref().is_some_and(|key| destination.old_keys.contains(key)) {
             return Err(Failure::Usage(
                 "the old and the new encryption key are the same".to_owned(),
             ));
         }
+
         let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
         let keep_s = self.keep.map(seconds);
         let interval_s = self.interval.map(seconds);
+        // A dry run finds the risks before anything changes.
         let request = BackupRequest { destination, keep_s, interval_s, dry_run: true };
         let risks = risks(&begun, &send(context, &request)?, &request);
         if !risks.is_empty() {
             self.confirmation.ask(&risks.join("\n"))?;
         }
         send(context, &BackupRequest { dry_run: false, ..request })?;
+
         let mut archive = Archive::open(context, None, None)?;
         let started = Instant::now();
         let mut is_done = self.no_wait;
         let mut is_announced = false;
+        // The snapshots may be complete before a node reports a failure, so this waits for both.
         while !is_done || !self.no_wait && started.elapsed() < REPORT_TIME {
             std::thread::sleep(POLL_INTERVAL);
             archive.refresh()?;
-            is_done = runtime.block_on(repeated(async || api.list().await))?.keyspaces.iter().all(
-                |keyspace| {
-                    let stored = archive.manifest.keyspace(GroupId(keyspace.id));
-                    stored.and_then(|stored| stored.snapshot_ms.min(stored.last_moment(i64::MAX)))
-                        >= Some(begun.unix_ms)
-                },
-            );
+            let list = runtime.block_on(repeated(async || api.list().await))?;
+            is_done = list.keyspaces.iter().all(|keyspace| {
+                let stored = archive.manifest.keyspace(GroupId(keyspace.id));
+                stored.and_then(|stored| stored.snapshot_ms.min(stored.last_moment(i64::MAX)))
+                    >= Some(begun.unix_ms)
+            });
+
             if started.elapsed() < REPORT_TIME {
                 continue;
-            } else if let Some(problem) = reported_failure(context) {
+            }
+            if let Some(problem) = reported_failure(context) {
                 return Err(Failure::new(format!(
                     "{problem} The backup is enabled, and the nodes keep trying"
                 )));
-            } else if !is_done && !std::mem::replace(&mut is_announced, true) {
+            }
+            if !is_done && !is_announced {
+                is_announced = true;
                 eprintln!(
                     "waiting for the first snapshots; the backup continues if you press Ctrl-C"
                 );
             }
         }
+
         status::print(context, &archive, &[])
     }
 }

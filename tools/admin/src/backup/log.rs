@@ -46,16 +46,20 @@ impl Args {
         archive.catch_up(&self.keyspace, self.until.unwrap_or(archive.info.unix_ms))?;
         let (changes, has_more) = self.search(&archive)?;
         archive.progress.finish_and_clear();
+
         if has_more {
             eprintln!("there are earlier changes: use --until or --limit");
         }
+
         if context.json {
             let all = changes.iter().map(|&(KeyChange { at_ms, kind, database, revision }, ref name)| {
                 let (revision, deleted) = revision.map(|(revision, deleted)| (revision.0, deleted)).unzip();
                 json!({ "at": show(at_ms), "unix_ms": at_ms, "change": kind, "keyspace": name, "database": database, "revision": revision, "deleted_keys": deleted })
             });
             return Ok(print_json(&all.collect::<serde_json::Value>())?);
-        } else if changes.is_empty() {
+        }
+
+        if changes.is_empty() {
             eprintln!(
                 "the backup has no such change since {}; --since searches further back",
                 show(self.since)
@@ -93,13 +97,17 @@ impl Args {
                 "keyspace {name} has no leader, so its backup has only snapshots: see `quorate backup status`"
             )));
         }
+
         let mut newest = BTreeMap::<(i64, u64), (KeyChange, String)>::new();
         let mut count = 0;
         let mut has_more = false;
         let mut add = |mut change: KeyChange, name: &str| {
             if !(self.since..self.until.unwrap_or(i64::MAX)).contains(&change.at_ms) {
                 return;
-            } else if change.kind == "flushed" {
+            }
+
+            // Each shard and database logs its own flush, but the operator gave one command.
+            if change.kind == "flushed" {
                 let mut near = newest
                     .range((change.at_ms - SAME_FLUSH_MS, 0)..(change.at_ms + SAME_FLUSH_MS, 0));
                 let same = near
@@ -113,10 +121,15 @@ impl Args {
                     change.database.take_if(|database| Some(*database) != other.database);
                 }
             }
+
             count += 1;
             newest.insert((change.at_ms, count), (change, name.to_owned()));
-            has_more |= newest.len() > self.limit as usize && newest.pop_first().is_some();
+            if newest.len() > self.limit as usize {
+                newest.pop_first();
+                has_more = true;
+            }
         };
+
         for keyspace in &keyspaces {
             for gap in keyspace.windows.windows(2).filter(|pair| pair[1].from_ms > self.since) {
                 eprintln!(
@@ -132,6 +145,7 @@ impl Args {
             });
             done.map_err(|error| Failure::new(archive.explain(keyspace, &error)))?;
         }
+
         Ok((newest.into_values().collect(), has_more))
     }
 }

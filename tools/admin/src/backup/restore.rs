@@ -84,12 +84,14 @@ impl Args {
         let mut archive =
             Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
         archive.merge = present.as_ref().map(|present| self.merge(present.data));
+        // A file keeps the keys that have expired since the moment. A cluster does not get them.
         archive.cutoff_ms = if self.to_file.is_some() { 0 } else { archive.info.unix_ms };
         archive.catch_up(&self.keyspace, self.at.unwrap_or(archive.info.unix_ms))?;
         let (original, at_ms, content) = self
             .read(&archive, present.as_ref())
             .map_err(|failure| Failure::new(format!("{failure}. Nothing was changed")))?;
         archive.progress.finish_and_clear();
+
         // A revision names the state exactly, so the operator wants it as it is.
         if let Report { incomplete: true, left_behind, .. } = content.report()
             && self.revision.is_none()
@@ -99,6 +101,7 @@ impl Args {
                 left_behind.join(", ")
             )));
         }
+
         let revision = if let Content::Keys(kv) = &content { Some(kv.revision().0) } else { None };
         let parts: Vec<_> = at_ms
             .map(show)
@@ -108,6 +111,7 @@ impl Args {
         let old = &self.keyspace;
         let what = format!("keyspace {old} as of {}", parts.join(", "));
         let mut json = json!({ "at": at_ms.map(show), "revision": revision });
+
         if let Some(file) = &self.to_file {
             archive.save(&content, old, file)?;
             json["file"] = json!(file);
@@ -117,12 +121,14 @@ impl Args {
                 &report.json(&json),
             );
         }
+
         let wanted = present.unwrap_or_else(|| self.declaration(&original));
         if wanted.data != original.data {
             return Err(Failure::new(format!(
                 "keyspace {old} had another kind of data then: restore it with --as"
             )));
         }
+
         let has_backup =
             context.runtime.block_on(context.api.get::<BackupInfo>("/v1/backup"))?.url.is_some();
         if self.in_place && !has_backup && wanted.data == Data::Keys {
@@ -130,9 +136,11 @@ impl Args {
         }
         let loading = self.load(context, &what, &wanted, archive.merge.clone(), &content);
         let (report, job) = context.runtime.block_on(loading)?;
+
         json["keyspace"] = json!(wanted.name);
         json["undo_at"] = json!(job.unchanged_ms.filter(|_| has_backup).map(show));
         json["undo_revision"] = json!(job.unchanged_revision.filter(|_| has_backup));
+
         let keys = counted(report.loaded as usize, "key", "keys");
         let place =
             if self.in_place { "in place".to_owned() } else { format!("into {}", wanted.name) };
@@ -210,6 +218,7 @@ impl Args {
             plan.request.keeps_rights = wanted.name == self.keyspace;
             Ok::<_, Failure>(vec![plan])
         };
+
         let mut report = content.report();
         let mut done = match content {
             Content::Redis(file) => {
@@ -236,13 +245,14 @@ impl Args {
                         .await?;
                 let leased = counted(keys.leased.max(done[0].skipped) as usize, "key", "keys");
                 report.left_behind.push(format!("users, leases, and {leased} with a lease"));
-                let services = self.skipped_services().collect::<Vec<_>>().join(" ");
-                report.left_behind.extend(
-                    self.in_place.then(|| format!("the records of services in {services}")),
-                );
+                if self.in_place {
+                    let services = self.skipped_services().collect::<Vec<_>>().join(" ");
+                    report.left_behind.push(format!("the records of services in {services}"));
+                }
                 done
             }
         };
+
         if self.missing {
             let existing = report.loaded.saturating_sub(done[0].created);
             report.skipped += existing;
@@ -291,6 +301,7 @@ impl Args {
         let Some(revision) = self.revision else {
             let keyspace = archive.find(name, self.at.unwrap_or(i64::MAX))?;
             let at_ms = self.at.or(keyspace.last_moment(i64::MAX)).unwrap_or(archive.info.unix_ms);
+
             // The manifest has only the newest declaration.
             let is_default = keyspace.declaration.id == DEFAULT_GROUP;
             let mut catalog = self
@@ -302,11 +313,13 @@ impl Args {
             if is_default && let Content::Keys(kv) = &content {
                 catalog = Declarations::of_catalog(&kv.view().members().catalog).ok();
             }
+
             let then = catalog.and_then(|catalog| {
                 catalog.iter().find(|then| then.id == keyspace.declaration.id).cloned()
             });
             return Ok((then.unwrap_or(keyspace.declaration), Some(at_ms), content));
         };
+
         let mut keyspaces = archive.all_named(name)?;
         keyspaces.retain(|keyspace| keyspace.declaration.data == Data::Keys);
         if keyspaces.is_empty() {
@@ -319,6 +332,7 @@ impl Args {
         keyspaces
             .retain(|keyspace| present.is_none_or(|present| present.id == keyspace.declaration.id));
         keyspaces.reverse();
+
         for keyspace in keyspaces {
             archive.begin(format!("reading {name}"), keyspace.len_bytes);
             match archive
@@ -330,6 +344,7 @@ impl Args {
                 Err(error) => return Err(Failure::new(archive.explain(&keyspace, &error))),
             }
         }
+
         Err(Failure::new(format!(
             "the backup of keyspace {name} does not have revision {revision}: see `quorate backup log`"
         )))

@@ -60,6 +60,7 @@ pub(crate) struct Args {
 impl Args {
     pub(super) fn run(self) -> Result<(), Failure> {
         let context = &Context::new(&ConnectionArgs::default(), self.json)?;
+        // Wrong settings are reported before the backup is read.
         self.node.config()?;
         let archive = Archive::open(
             context,
@@ -70,6 +71,7 @@ impl Args {
         if is_incomplete {
             self.accept("the backup is incomplete")?;
         }
+
         let catalog = archive.catalog(self.at.unwrap_or(i64::MAX))?;
         let mut sources = Sources::new();
         let mut digests = BTreeMap::new();
@@ -85,16 +87,21 @@ impl Args {
                     report.left_behind.join(", ")
                 ))?;
             }
+
             report.incomplete |= !losses.is_empty();
             report.left_behind.extend(losses);
-            report.compared_with.take_if(|_| at_ms.is_none());
+            if at_ms.is_none() {
+                report.compared_with = None;
+            }
             is_incomplete |= report.incomplete;
+
             if let Content::Keys(kv) = &mut content {
                 if !self.keep_leases {
                     revoke_leases(kv, &mut report)?;
                 }
                 digests.insert(name.as_str(), digest(kv)?);
             }
+
             text += &match at_ms {
                 Some(at_ms) => {
                     format!("restored keyspace {name:?} as of {}{}\n", show(at_ms), report.text())
@@ -105,18 +112,22 @@ impl Args {
             sources.insert(name.clone(), (keyspace.clone(), source_of(&archive, name, content)?));
         }
         archive.progress.finish_and_clear();
+
         let declarations = Declarations::of(catalog.iter().map(Keyspace::for_new_shards).collect())
             .map_err(failed)?;
         let revisions = Revisions { upto: None, bump: Some(CLUSTER_BUMP), follow_clock: true };
         self.node.restore(&sources, declarations, revisions, |name, kv| {
-            let differs = || {
-                Failure::new(format!("keyspace {name} differs from the backup after it was loaded"))
-            };
-            (digest(kv)? == digests[name]).then_some(()).ok_or_else(differs)
+            if digest(kv)? != digests[name] {
+                return Err(Failure::new(format!(
+                    "keyspace {name} differs from the backup after it was loaded"
+                )));
+            }
+            Ok(())
         })?;
         let path = self.node.dir();
         restore_notifications(&path, archive.notifications)
             .map_err(|source| Failure::File { path, source })?;
+
         text += &format!("left behind: {LEFT_BEHIND}\n{HOW_TO_START}\n");
         text += "the new cluster has no backup yet: run `quorate backup enable` with another path";
         context.print(

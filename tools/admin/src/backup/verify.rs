@@ -37,11 +37,15 @@ impl Args {
             || Ok(archive.manifest.keyspaces().collect()),
             |name| archive.all_named(name),
         )?;
+
         let mut results = Vec::new();
         let mut is_intact = archive.damaged_manifests.is_empty() && !all.is_empty();
         let unlisted = self.unlisted(&mut archive)?;
-        unlisted.iter().for_each(|problem| eprintln!("{problem}"));
+        for problem in &unlisted {
+            eprintln!("{problem}");
+        }
         is_intact &= unlisted.is_empty();
+
         for mut keyspace in all {
             let mut errors = self.verify(&archive, &keyspace);
             let loaded = load_newest(&archive, &keyspace).unwrap_or_else(|error| {
@@ -54,13 +58,20 @@ impl Args {
                 errors.retain(|error| archive.manifest.still_needs(error));
                 keyspace = archive.manifest.keyspace(keyspace.declaration.id).unwrap_or(keyspace);
             }
+
             let mut problems: Vec<String> =
                 errors.iter().map(|error| archive.explain(&keyspace, error)).collect();
             problems.dedup();
             let name = &keyspace.declaration.name;
-            let report = loaded.and_then(|loaded| {
-                loaded.map_err(|error| problems.push(format!("keyspace {name}: {error}"))).ok()
-            });
+            let report = match loaded {
+                Some(Ok(report)) => Some(report),
+                Some(Err(error)) => {
+                    problems.push(format!("keyspace {name}: {error}"));
+                    None
+                }
+                None => None,
+            };
+
             let text = match &report {
                 _ if !problems.is_empty() => problems.join("\n"),
                 None => format!("keyspace {name}: no moment"),
@@ -76,12 +87,14 @@ impl Args {
             if !context.json {
                 archive.progress.suspend(|| println!("{text}"));
             }
+
             is_intact &= problems.is_empty();
             let result =
                 json!({ "name": name, "id": keyspace.declaration.id.0, "problems": problems });
             results.push(report.map(|report| report.json(&result)).unwrap_or(result));
         }
         archive.progress.finish_and_clear();
+
         if context.json {
             print_json(
                 &json!({ "intact": is_intact, "keyspaces": results, "problems": unlisted, "damaged_manifests": archive.damaged_manifests }),

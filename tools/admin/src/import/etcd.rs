@@ -55,6 +55,7 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
     config.tls = args.source.tls(&args.source_tls)?;
     let has_tls = config.tls.is_some();
     let source = Client::connect(config)?;
+
     let api = Api::at(&args.connection, args.destination(|| args.connection.endpoints())?)?;
     let name = args.connection.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
     let list = api.list().await?;
@@ -63,6 +64,7 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
     let keyspace = keyspace.ok_or_else(|| {
         Failure::new(format!("the destination has no keyspace {name} with etcd keys"))
     })?;
+
     let is_ending = Cell::new(false);
     let mut import = Import {
         args,
@@ -79,10 +81,12 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
         ""
     };
     let len_bytes = import.measure().await.map_err(|why| Failure::new(why + advice))?;
+
     let described = format!("etcd at {}", args.source.addresses[0]);
     let merge = Merge { mode: MergeMode::Import, selection: Selection::default() };
     let plan = Plan::new(described.clone(), &declaration_of(keyspace), Some(merge), len_bytes)?;
     jobs::run(&api, vec![plan], &mut import, args.stopped(&is_ending)).await?;
+
     let revision = import.revision;
     if let Some(newest) = import.newest().await.ok().filter(|newest| *newest > revision) {
         import.report.incomplete = args.follow && import.has_later_puts().await;
@@ -251,13 +255,16 @@ impl Import<'_> {
         let mut silent_since = Instant::now();
         let mut has_caught_up = false;
         let mut end = None;
+
         loop {
             feeder.check_alive()?;
+            // The first signal fixes the last revision that is imported.
             if end.is_none() && self.is_ending.get() {
                 end = Some(self.newest().await?);
                 silent_since = Instant::now();
             }
             let recent = if has_caught_up { None } else { Some(self.newest().await?) };
+
             let mut events = Vec::new();
             let mut len_bytes = 0;
             let until = Instant::now() + GATHER_TIME;
@@ -272,6 +279,7 @@ impl Import<'_> {
                 self.send_events(feeder, events).await?;
                 silent_since = Instant::now();
             }
+
             let is_reached =
                 |revision: i64| self.revision >= revision || silent_since.elapsed() > SILENCE;
             if recent.is_some_and(is_reached) {

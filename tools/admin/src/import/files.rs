@@ -24,14 +24,17 @@ pub(super) fn import(command: &Command, paths: &[PathBuf]) -> Result<(), Failure
     for address in &addresses {
         redis_address(address).map_err(|advice| Failure::Usage(format!("--to: {advice}")))?;
     }
+
     let port = RedisPort::new(addresses, &command.connection, command.options);
     // A wrong address should not wait for a large file.
     block_on(async { port.connect().await.map(drop) })?;
+
     let mut reader = DumpReader::new(now(), now(), None).map_err(failed)?;
     let mut parts = Vec::new();
     for path in paths {
         parts.extend(dumps::read(path, &mut reader, |_| Ok(()))?);
     }
+
     let found = parts.iter().flatten().collect::<BTreeSet<_>>().len();
     let is_incomplete = !parts.is_empty() && found < usize::from(BUCKETS);
     let missing = format!("the keys of {} of {BUCKETS} buckets", usize::from(BUCKETS) - found);
@@ -41,11 +44,14 @@ pub(super) fn import(command: &Command, paths: &[PathBuf]) -> Result<(), Failure
              between two files. Use `quorate snapshot save`, or import the rest with --allow-incomplete"
         )));
     }
+
     let dump = Dump::of(reader, command.options.skip_unsupported)?;
     let source = counted(paths.len(), "dump file", "dump files");
     let mut report = dump.report(if paths.len() == 1 { "the file" } else { "the files" });
-    report.incomplete |= is_incomplete;
-    report.left_behind.extend(is_incomplete.then_some(missing));
+    if is_incomplete {
+        report.incomplete = true;
+        report.left_behind.push(missing);
+    }
 
     let files = Files { values: &dump.file, checks: &dump.file };
     block_on(async {

@@ -47,33 +47,36 @@ pub(super) async fn import(
     source: &str,
 ) -> Result<Report, Failure> {
     let progress = progress_line("received {human_pos} bytes");
+
     // A server that has sent its file must not wait for the others, or until the file is loaded.
     let (senders, files): (Vec<_>, Vec<_>) = primaries.iter().map(|_| oneshot::channel()).unzip();
-    let receive = async |(primary, sender): (&Primary<'_>, oneshot::Sender<_>)| match primary
-        .fetch(|len_bytes| progress.inc(len_bytes))
-        .await
-    {
-        Ok((replica, file)) => {
-            let from = file.at.clone();
-            drop(sender.send(Ok(file)));
-            Err(primary.receive(replica, from).await)
-        }
-        Err(error) => {
-            let advice = matches!(error, JoinError::Refused(_))
-                .then_some(". Without --follow, the source is scanned instead");
-            drop(
-                sender
-                    .send(Err(primary.failure(&format!("{error}{}", advice.unwrap_or_default())))),
-            );
-            Ok(())
+    let receive = async |(primary, sender): (&Primary<'_>, oneshot::Sender<_>)| {
+        let fetched = primary.fetch(|len_bytes| progress.inc(len_bytes)).await;
+        match fetched {
+            Ok((replica, file)) => {
+                let from = file.at.clone();
+                drop(sender.send(Ok(file)));
+                // Receiving ends only with a failure.
+                Err(primary.receive(replica, from).await)
+            }
+            Err(error) => {
+                let advice = match error {
+                    JoinError::Refused(_) => ". Without --follow, the source is scanned instead",
+                    _ => "",
+                };
+                drop(sender.send(Err(primary.failure(&format!("{error}{advice}")))));
+                Ok(())
+            }
         }
     };
+
     // The jobs must end before the command does, so they get the failure.
     let lost = Cell::new(None);
     let receiving = async {
         lost.set(try_join_all(primaries.iter().zip(senders).map(receive)).await.err());
         std::future::pending().await
     };
+
     let importing = async {
         let files = try_join_all(files)
             .await
@@ -84,6 +87,7 @@ pub(super) async fn import(
             Import { args, primaries, port, cluster, source, lost: &lost, is_ending: &is_ending };
         import.run(files.into_iter().collect::<Result<_, _>>()?).await
     };
+
     tokio::select! {
         never = receiving => never,
         report = importing => report,
@@ -122,6 +126,7 @@ impl Import<'_> {
             };
             streams.push(Stream { changes: file.later_changes()?, translator, end: u64::MAX });
         }
+
         let first = self.read(files).await?;
         let unsupported = first.report("").left_behind;
         // Keys would expire in a hidden keyspace without a leader, so that gets them at the end.
@@ -131,10 +136,12 @@ impl Import<'_> {
             .filter(|(keyspace, _)| keyspace.level.has_leader());
         let (followed, plans): (Vec<_>, Vec<_>) = planned.unzip();
         self.port.check_empty(&first.file).await?;
+
         let mirror = on_thread(move || Mirror::of(&first.file).map_err(failed)).await?;
         let mut follower = Follower { import: self, mirror, streams, applied: 0, last: None };
         let mut done =
             jobs::run(&cluster.api, plans, &mut follower, args.stopped(self.is_ending)).await?;
+        // If no job has run the follower to its end, it runs here without one.
         if follower.last.is_none() {
             tokio::select! {
                 biased;
@@ -142,21 +149,18 @@ impl Import<'_> {
                 sent = follower.send(&[]) => sent.map_err(|(Stop::Again(why) | Stop::Fail(why))| Failure::new(why))?,
             };
         }
+
         let (file, mut report) = follower.last.expect("the follower has reached its end");
         let others = cluster
             .plans(source, &file)?
             .into_iter()
             .filter(|(keyspace, _)| !followed.contains(keyspace));
+        let plans = others.map(|(_, plan)| plan).collect();
         let mut files = Files { values: &file, checks: &file };
         done.extend(
-            jobs::run(
-                &cluster.api,
-                others.map(|(_, plan)| plan).collect(),
-                &mut files,
-                args.stopped(self.is_ending),
-            )
-            .await?,
+            jobs::run(&cluster.api, plans, &mut files, args.stopped(self.is_ending)).await?,
         );
+
         report.changes = Some(report::Changes::of(&done));
         if args.no_compare {
             report.left_behind.extend(unsupported);

@@ -76,6 +76,7 @@ async fn copy(
     };
     let fetched: Vec<Result<_, JoinError>> = join_all(primaries.iter().map(fetch)).await;
     progress.finish_and_clear();
+
     let refusal = fetched.iter().find(|file| matches!(file, Err(JoinError::Refused(_))));
     let (dump, again) = if let Some(Err(refusal)) = refusal {
         eprintln!(
@@ -89,23 +90,22 @@ async fn copy(
             .zip(primaries)
             .map(|(file, primary)| file.map_err(|error| primary.failure(&error)));
         let reader = DumpReader::new(now(), now(), args.source.database).map_err(failed)?;
-        (
-            read_dumps(reader, files.collect::<Result<_, _>>()?, args.options.skip_unsupported)
-                .await?,
-            None,
-        )
+        let files = files.collect::<Result<_, _>>()?;
+        (read_dumps(reader, files, args.options.skip_unsupported).await?, None)
     };
     check_complete(primaries).await?;
+
     let mut report = dump.report(if again.is_some() {
         "a second scan of the source"
     } else {
         "the dump of the source"
     });
-    report.left_behind.extend(
-        again
-            .is_none()
-            .then(|| "the writes since that dump, which --follow would apply".to_owned()),
-    );
+    if again.is_none() {
+        report
+            .left_behind
+            .push("the writes since that dump, which --follow would apply".to_owned());
+    }
+
     let files = Files { values: &dump.file, checks: &again.as_ref().unwrap_or(&dump).file };
     redis::load(port, cluster, source, files, &mut report).await?;
     Ok(report)

@@ -96,6 +96,7 @@ impl Directory {
         for node in nodes {
             let dir = self.path.join(&node.name);
             create_private_dir(&dir)?;
+
             let identity = Identity { cert: dir.join("node.pem"), key: dir.join("node-key.pem") };
             if self.renews || !identity.cert.exists() || !identity.key.exists() {
                 let hosts = [node.host.trim_matches(['[', ']']), "localhost", "127.0.0.1"]
@@ -108,6 +109,7 @@ impl Directory {
                 issued.map_err(|error| Failure::new(error.to_string()))?;
                 written.extend([identity.cert, identity.key]);
             }
+
             if cluster.starts_with(node) && !nodes.iter().all(|other| cluster.starts_with(other)) {
                 // The cluster runs, and the configuration of this node does not name all its
                 // members.
@@ -116,6 +118,7 @@ impl Directory {
                 written
                     .extend(create(dir.join(MEMBERS_FILE), &quorate_driver::members_text(&peers))?);
             }
+
             let authority = fs::read_to_string(self.path.join(CA_FILE))?;
             let texts = [
                 (CONFIG_FILE, configuration(node, cluster)),
@@ -128,6 +131,7 @@ impl Directory {
                 written.extend(create(dir.join(name), &text)?);
             }
         }
+
         for dir in ["monitoring", "backup"] {
             create_private_dir(&self.path.join(dir))?;
         }
@@ -236,6 +240,7 @@ fn configuration(node: &Node, cluster: &Cluster) -> String {
         ),
         false => String::new(),
     };
+
     let (members, join) = match cluster.starts_with(node) {
         true => (cluster.initial.clone(), String::new()),
         false => (
@@ -250,6 +255,7 @@ fn configuration(node: &Node, cluster: &Cluster) -> String {
         members.iter().map(|(name, address)| format!("{name} = \"{address}\"\n")).collect();
     let keyspaces = &cluster.keyspaces;
     let token = toml::Value::from(cluster.token.as_str());
+
     format!(
         "# Settings of the node {name}. `quorate serve --help` lists all of them: each flag is also a setting here.
 

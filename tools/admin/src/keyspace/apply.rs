@@ -67,10 +67,12 @@ impl Args {
         NodeFiles::read(&self.file)?;
         let text = std::fs::read_to_string(&self.file).map_err(|error| in_file(&error))?;
         let file: File = toml::from_str(&text).map_err(|error| in_file(&error))?;
+
         let list = api.list().await?;
         let plan = Plan::of(&file.keyspace, &list).map_err(|error| in_file(&error))?;
         let changes = plan.create.len() + plan.alter.len();
         let asks = !self.confirmation.yes && !self.dry_run;
+
         let impact = Impact::fetch(api).await;
         let risks: Vec<String> = plan
             .alter
@@ -81,8 +83,10 @@ impl Args {
         if !json {
             println!("{text}");
         } else if asks {
+            // Standard output has only JSON, but the operator must see what to confirm.
             eprintln!("{text}");
         }
+
         if !self.dry_run {
             if asks && changes > 0 {
                 self.confirmation
@@ -98,6 +102,7 @@ impl Args {
                 }
             }
         }
+
         if json {
             print_json(&json!({ "plan": plan, "risks": risks, "applied": !self.dry_run }))?;
         } else if changes > 0 && !self.dry_run {

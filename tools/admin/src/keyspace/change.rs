@@ -142,6 +142,7 @@ impl Alter {
                 "give at least one setting, such as --level, or --unset".to_owned(),
             ));
         }
+
         let list = api.list().await?;
         let was = list.named(&self.name).map_err(refused)?;
         let path = format!("/v1/keyspaces/{}/convert?id={}", was.name, was.id);
@@ -150,14 +151,17 @@ impl Alter {
         let plan: Conversion = api.send(&path, Some(&json!(request))).await?;
         let risks = Impact::fetch(api).await.risks(&was.declaration, &plan.declaration);
         let effect = [&[describe(was, &plan)], &risks[..]].concat().join("\n");
+
         if self.dry_run && json {
             let mut plan = json!(plan);
             plan["risks"] = json!(risks);
             return Ok(print_json(&plan)?);
-        } else if self.dry_run {
+        }
+        if self.dry_run {
             println!("{effect}");
             return Ok(());
         }
+
         self.confirm(&plan, &effect, !risks.is_empty())?;
         if !plan.moves_keys {
             let now =
@@ -171,10 +175,12 @@ impl Alter {
                 lines => report(&format!("altered keyspace {}{lines}", self.name), &now, json),
             };
         }
+
         request.dry_run = false;
         let started: Conversion = job::start(api.send(&path, Some(&json!(request)))).await?;
         let started = started.job.ok_or_else(|| refused(ChangeRefusal::Overtaken))?;
         let done = job::follow(api, started, self.wait.limit()).await?;
+
         let list = repeated(async || api.list().await).await?;
         let mut now = list.named(&self.name).map_err(refused)?.clone();
         // Members that are behind cannot serve the old data.
@@ -299,6 +305,8 @@ impl Delete {
             )),
             None => refused(ChangeRefusal::NotFound { name: name.clone() }),
         })?;
+
+        // The time is rounded up, because 0 purges the data at once.
         let keep_s = self
             .keep
             .map_or(DELETED_KEPT_S, |keep| keep.as_secs() + u64::from(keep.subsec_nanos() > 0));
@@ -307,9 +315,11 @@ impl Delete {
         }
         let is_repeated =
             was.state == KeyspacePhase::Purged || was.state == KeyspacePhase::Deleted && keep_s > 0;
+
         if name == DEFAULT_KEYSPACE {
             return Err(refused(ChangeRefusal::Default));
-        } else if !self.confirmation.yes && !is_repeated {
+        }
+        if !self.confirmation.yes && !is_repeated {
             let when =
                 if keep_s == 0 { "now".to_owned() } else { format!("in {}", rounded(keep_s)) };
             let impact = Impact::fetch(api).await;
@@ -327,9 +337,11 @@ impl Delete {
             };
             self.confirmation.ask_for(name, &effect)?;
         }
+
         let now = api
             .post(&format!("/{name}/delete?id={}", was.id), &json!({ "keep_s": keep_s }))
             .await?;
+
         let done = if is_repeated {
             format!("keyspace {name} was already deleted, so nothing has changed")
         } else if was.state == KeyspacePhase::Deleted {
@@ -346,6 +358,7 @@ impl Delete {
                 time_left(&now)
             )
         };
+
         let is_other = |other: &&KeyspaceInfo| {
             other.name == *name && other.id != was.id && other.state == KeyspacePhase::Deleted
         };

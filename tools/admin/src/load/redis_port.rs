@@ -158,6 +158,7 @@ impl RedisPort<'_> {
     /// `None` if the server is no Quorate, or the user is a tenant.
     pub async fn find_cluster(&self) -> Result<Option<Cluster>, Failure> {
         self.connect().await?;
+
         let mut id = None;
         let mut endpoints = Vec::new();
         for address in &self.addresses {
@@ -174,6 +175,7 @@ impl RedisPort<'_> {
             }
         }
         let Some(id) = id else { return Ok(None) };
+
         let is_named = !self.connection.endpoints.is_empty() || endpoints.is_empty();
         let api =
             if is_named { Api::new(self.connection) } else { Api::at(self.connection, endpoints) }?;
@@ -183,13 +185,16 @@ impl RedisPort<'_> {
             ))),
             listed => listed,
         };
+
         let mut keyspaces = Vec::new();
         for info in listed?.keyspaces.iter().filter(|info| info.data == Data::Redis) {
             match &self.connection.keyspace {
                 Some(name) if *name != info.name => {}
+                // A named keyspace that has no database of its own gets all databases.
                 Some(_) if info.databases.is_empty() => {
                     keyspaces.push((declaration_of(info), (0..DATABASES_MAX).collect()));
                 }
+                // As for its clients, database 0 stands for its own one.
                 Some(_) if info.declaration.select.is_some_and(|number| number > 0) => {
                     keyspaces.push((declaration_of(info), [&[0], &info.databases[..]].concat()));
                 }
@@ -239,6 +244,7 @@ impl Cluster {
                 format!("the destination has no database {database}, and keys keep their numbers")
             })
             .collect();
+
         let mut used: Vec<_> =
             self.keyspaces.iter().filter(|(_, databases)| databases.iter().any(has_keys)).collect();
         if used.is_empty() {
@@ -249,6 +255,7 @@ impl Cluster {
         if has_functions && !used.iter().any(|(keyspace, _)| keyspace.level.has_leader()) {
             problems.push(Obstacle::Functions.to_string());
         }
+
         let mut plans = Vec::new();
         for (keyspace, databases) in used {
             let len_bytes =
@@ -261,6 +268,7 @@ impl Cluster {
                     keyspace.name
                 ));
             }
+
             let merge = Merge { mode: MergeMode::Import, selection: Selection::default() };
             let mut plan = Plan::new(source.to_owned(), keyspace, Some(merge), len_bytes)?;
             plan.databases
@@ -271,6 +279,7 @@ impl Cluster {
             plan.request.load.overwrites_nothing = !self.replaces;
             plans.push((keyspace, plan));
         }
+
         if problems.is_empty() {
             Ok(plans)
         } else {

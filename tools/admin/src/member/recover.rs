@@ -107,6 +107,7 @@ impl Args {
         if plan.shards.is_empty() {
             return println!("No shard needs a recovery.");
         }
+
         let row = |AffectedShard { keyspace, shard, outcome, node, keys }: &AffectedShard| {
             let node = node.as_deref().unwrap_or_default();
             let (action, loss) = match outcome {
@@ -127,6 +128,7 @@ impl Args {
             [keyspace.clone(), shard.to_string(), action, loss]
         };
         print_table(["KEYSPACE", "SHARD", "PLAN", "MAY BE LOST"], plan.shards.iter().map(row));
+
         if !plan.transactions.is_empty() {
             println!(
                 "\nThese transactions are open. They abort if their decision is lost, even if a client or another shard saw them commit:\n"

@@ -58,11 +58,13 @@ impl Args {
             accept_lost_data: self.accept_lost_data,
             force: self.force,
         });
+
         let mut named = client.member_list().await?.members;
         named.retain(|member| is_named(member, &self.old));
         if let Some(old) = named.first() {
             self.confirmation.ask(&removal_effect(old, self.accept_lost_data, self.force))?;
         }
+
         let started: JobInfo =
             job::start(repeated(async || api.send("/v1/members/replace", Some(&request)).await))
                 .await?;
@@ -71,14 +73,17 @@ impl Args {
         // of the old one.
         let was_removed = named.iter().all(|member| format!("{:x}", member.id) == new_id);
         let was_done = was_removed && started.phase.has_ended();
+
         let members = client.member_list().await?.members;
         let added = members.iter().find(|member| format!("{:x}", member.id) == new_id);
+        // A member has no name until it has started.
         if let Some(added) = added.filter(|added| added.name.is_empty()) {
             eprintln!(
                 "added member {new_id}; start it with:\n  {}",
                 start_command(added, &members)
             );
         }
+
         let done = job::follow(&api, started, Some(self.wait)).await?;
         if json {
             return Ok(print_json(&json!({ "added": added.map(as_json), "job": done }))?);

@@ -137,6 +137,7 @@ pub(super) async fn change(
     if target.filter.status.is_none() {
         filter += "&status=active";
     }
+
     if !target.confirmation.yes {
         let summary = count(api, &filter).await?;
         if !json {
@@ -151,36 +152,41 @@ pub(super) async fn change(
         let sagas = print::sagas(summary["count"].as_u64().unwrap_or_default());
         target.confirmation.ask(&format!("The operation `{operation}` changes {sagas}."))?;
     }
+
     let mut changed = 0;
     let mut refused = Vec::new();
     let mut after = String::new();
     let limit = (target.rate / REQUESTS_PER_SECOND).max(1);
     loop {
         let started = Instant::now();
-        let after_before = escaped(&after);
-        let path =
-            format!("/v1/sagas?operation={operation}&limit={limit}{filter}&after={after_before}");
+        let cursor = escaped(&after);
+        let path = format!("/v1/sagas?operation={operation}&limit={limit}{filter}&after={cursor}");
         let page: Value = api.post(&path, body).await.map_err(|error| {
             Failure::new(format!(
                 "changed {}. Then: {error}; run the command again",
                 print::sagas(changed)
             ))
         })?;
+
         let count = page["changed"].as_u64().unwrap_or_default();
         changed += count;
         let failed = page["refused"].as_array().map_or(0, Vec::len);
         refused.extend(page["refused"].as_array().into_iter().flatten().cloned());
         let Some(next) = page["next"].as_str() else { break };
         next.clone_into(&mut after);
+
+        // The pause limits the rate. Sagas that have refused the operation count, too.
         let handled = u32::try_from(count).unwrap_or(u32::MAX).saturating_add(failed as u32);
         tokio::time::sleep_until((started + Duration::from_secs(1) * handled / target.rate).into())
             .await;
     }
+
     if json {
         print_json(&json!({ "changed": changed, "refused": refused }))?;
     } else {
         println!("changed {}", print::sagas(changed));
     }
+
     if refused.is_empty() {
         return Ok(());
     }

@@ -73,6 +73,7 @@ pub(super) fn saga(value: &Json) -> io::Result<()> {
             text("status").unwrap_or("accepted")
         );
     };
+
     let status = saga.status.name();
     let paused = if saga.paused { ", paused" } else { "" };
     writeln!(out, "{}: {status}{paused} ({} version {})", saga.id, saga.definition, saga.version)?;
@@ -84,6 +85,7 @@ pub(super) fn saga(value: &Json) -> io::Result<()> {
     } else if let Some(why) = &saga.repeated_because {
         writeln!(out, "  a call is repeated: {why}")?;
     }
+
     let is_at_wait = !saga.paused && saga.next_attempt_at_ms.is_none();
     if let Some((waiting, step)) = saga.waiting.zip(saga.current_step()).filter(|_| is_at_wait) {
         let left = |until_ms| {
@@ -99,6 +101,7 @@ pub(super) fn saga(value: &Json) -> io::Result<()> {
     if let Some(text) = attempts(&saga, SystemTime::now()) {
         writeln!(out, "  {text}")?;
     }
+
     for moment in saga.timeline() {
         writeln!(out, "{:>9} ms  {}", grouped(moment.after_ms), moment.text)?;
     }

@@ -87,6 +87,7 @@ impl Args {
     pub(super) fn run(&self) -> Result<(), Failure> {
         self.confirmation.ask_to_replace(&self.file)?;
         let expired = self.confirm_expired()?;
+
         let (saved, others) = block_on(async {
             let mut stop = StopSignals::listen()?;
             let save = async {
@@ -103,6 +104,7 @@ impl Args {
                 _ = stop.wait(&[]) => Err(Failure::new("stopped before the snapshot was complete")),
             }
         })?;
+
         self.print(&saved)?;
         if let Some(missing) = missing(&saved) {
             return Err(Failure::new(format!(
@@ -111,6 +113,8 @@ impl Args {
                 self.destination(true).display()
             )));
         }
+
+        // Expired snapshots are deleted only when a complete new one exists.
         for dir in expired {
             let name = dir.display();
             fs::remove_dir_all(&dir).map_err(|error| {
@@ -120,6 +124,7 @@ impl Args {
             })?;
             eprintln!("deleted {name}");
         }
+
         if !others.is_empty() {
             let others = others.join(", ");
             eprintln!(
@@ -215,10 +220,12 @@ impl Args {
                 self.file.display()
             )));
         }
+
         let mut prefix = name.to_owned();
         prefix.push(".");
         let part = Builder::new().prefix(&prefix).suffix(".part").tempdir_in(dir_of(&self.file));
         let part = part.map_err(failed)?;
+
         let mut saved = Vec::new();
         let keyspaces = keyspaces(&self.connection).await?;
         let declarations: Vec<Keyspace> =
@@ -234,19 +241,24 @@ impl Args {
             saved.push(Saved { keyspace: keyspace.clone(), file: name.into(), len_bytes, gaps });
         }
         self.note_stale_shards(&mut saved).await?;
+
         let text = toml::to_string(&BTreeMap::from([("keyspace", declarations)]));
         let text =
             text.map_err(|error| Failure::new(format!("cannot write {KEYSPACES_FILE}: {error}")))?;
         let mut file = begin(part.path(), KEYSPACES_FILE.as_ref()).map_err(failed)?;
         file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all()).map_err(failed)?;
         put_in_place(file, &part.path().join(KEYSPACES_FILE)).map_err(failed)?;
+
         let missing = missing(&saved);
         let dir = self.destination(missing.is_some());
         if let Some(missing) = missing {
             fs::write(part.path().join(MISSING_FILE), format!("This backup lacks {missing}.\n"))
                 .map_err(failed)?;
         }
-        saved.iter_mut().for_each(|saved| saved.file = dir.join(&saved.file));
+        for saved in &mut saved {
+            saved.file = dir.join(&saved.file);
+        }
+
         fs::rename(part.path(), &dir).map_err(|source| Failure::File { path: dir, source })?;
         File::open(dir_of(&self.file)).and_then(|dir| dir.sync_all()).map_err(failed)?;
         Ok(saved)
@@ -343,6 +355,7 @@ impl Args {
                 }
                 received => return Ok((received?, gaps)),
             };
+
             let api = Api::new(&self.connection)?;
             let health = api.get::<Health>("/v1/health").await;
             let found = health
@@ -351,6 +364,7 @@ impl Args {
                 .find(|listed| listed.name == keyspace);
             let is_refused = matches!(error, quorate_client::Error::Refused { .. });
             let Some(found) = found.filter(|_| !is_refused) else { return Err(error.into()) };
+
             // The node that sends the backup adds its own replicas.
             let status = api.get::<NodeStatus>("/v1/status").await?;
             client = self.client(std::slice::from_ref(api.endpoint()), keyspace)?;
@@ -366,9 +380,13 @@ impl Args {
                 replica.is_some_and(|replica| replica.applied_index > 0 && !replica.has_diverged)
             };
             let (stale, missing) = unavailable_shards(found).into_iter().partition(has_replica);
-            if std::mem::replace(&mut gaps, Gaps { missing, stale }) == gaps {
+            let new_gaps = Gaps { missing, stale };
+
+            // An attempt that leaves out the same shards as the failed one comes after a pause.
+            if new_gaps == gaps {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
+            gaps = new_gaps;
             let emptied = part.as_file().set_len(0).and_then(|()| part.as_file().rewind());
             emptied.map_err(|source| Failure::File { path: part.path().to_owned(), source })?;
         }

@@ -32,12 +32,14 @@ impl Args {
     pub(super) fn run(&self) -> Result<(), Failure> {
         if dumps::is_one(&self.file) {
             return self.show_redis();
-        } else if self.file.join(KEYSPACES_FILE).exists() {
+        }
+        if self.file.join(KEYSPACES_FILE).exists() {
             return Err(Failure::new(format!(
                 "{} has a backup of each keyspace: name one of its .db or .rdb files",
                 self.file.display()
             )));
         }
+
         let read = || -> Result<_, BackupError> {
             let backup = Backup::open(&self.file, self.skip_hash_check)?;
             let status = backup.status()?;
@@ -48,6 +50,7 @@ impl Args {
         let (backup, status, compacted, keyspace) =
             read().map_err(|error| Failure::new(error.to_string()))?;
         say_origin(&backup);
+
         let BackupStatus { hash, revision, total_keys, total_len_bytes, version } = status;
         let oldest = compacted.0.max(1);
         if self.json {
@@ -61,6 +64,7 @@ impl Args {
                 "keyspace": keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE),
             }))?);
         }
+
         println!("HASH        {hash:x}");
         println!("REVISION    {revision}");
         println!("OLDEST      {oldest}");

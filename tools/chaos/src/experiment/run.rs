@@ -115,6 +115,7 @@ pub async fn run(
         idle_faults: Vec::new(),
         failed_rollbacks: Vec::new(),
     };
+
     let strategy = &experiment.runtime.hypothesis;
     let hypothesis = experiment.hypothesis.as_ref();
     if let Some(hypothesis) = hypothesis.filter(|_| strategy.checks_before()) {
@@ -122,11 +123,13 @@ pub async fn run(
         let is_met = state.steady_state_met;
         journal.steady_states.before = Some(state);
         if !is_met {
+            // The method has not begun, so there is nothing to roll back.
             journal.status = Status::Failed;
             journal.duration = runner.start.elapsed().as_secs_f64();
             return journal;
         }
     }
+
     let mut interrupt = pin!(interrupt);
     let during = hypothesis.filter(|_| strategy.checks_during());
     let frequency =
@@ -144,6 +147,7 @@ pub async fn run(
             () = &mut interrupt => journal.status = Status::Interrupted,
         }
     }
+
     // The rollbacks may remove the faults, and their counters.
     journal.idle_faults.extend(effects::idle_faults(&experiment.method).await);
     for activity in &experiment.rollbacks {
@@ -152,6 +156,7 @@ pub async fn run(
         journal.rollbacks.push(run);
         pause_after(activity).await;
     }
+
     let states = journal.steady_states.during.iter().chain(&journal.steady_states.after);
     journal.deviated = states.into_iter().any(|state| !state.steady_state_met);
     journal.duration = runner.start.elapsed().as_secs_f64();

@@ -11,15 +11,18 @@ use serde_json_path::JsonPath;
 pub(crate) fn holds(tolerance: &Value, output: &Value) -> Result<bool, String> {
     // HTTP and processes return an object, of which the status counts.
     let status = output.get("status");
+
     match tolerance {
         Value::Array(allowed) => match (status, allowed.as_slice()) {
             (Some(status), allowed) => Ok(allowed.contains(status)),
+            // Two values are a range, unless they are compared with a status.
             (None, [low, high]) => is_between(output, low, high),
             (None, allowed) => Ok(allowed.contains(output)),
         },
         Value::Object(rule) => {
             let text = |name: &str| rule.get(name).and_then(Value::as_str);
             let target = target(output, text("target"));
+
             match text("type") {
                 Some("regex") => {
                     let pattern = text("pattern").ok_or("a regex needs a `pattern`")?;
