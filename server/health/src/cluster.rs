@@ -129,6 +129,7 @@ impl<'a> Member<'a> {
         };
         let views: Vec<_> =
             all().filter(|other| other.node_id != listed.id).filter_map(view).collect();
+
         // A node that has started later only knows a lower bound.
         let heard = views
             .iter()
@@ -136,9 +137,11 @@ impl<'a> Member<'a> {
         let silence = |(_, view): &(&NodeStatus, &MemberStatus)| view.silent_ms;
         let silent_ms = heard.map(silence).min().or(views.iter().map(silence).max()).unwrap_or(0);
         let is_suspected = views.iter().any(|(_, view)| view.is_suspected);
+
         let shut_down_ms = views.iter().filter_map(|(_, view)| view.shut_down_ms).min();
         // If it was heard later, it has started again.
         let shut_down_ms = shut_down_ms.filter(|ms| *ms <= silent_ms.saturating_add(SHUTDOWN_MS));
+
         let unreached = unreached.iter().find(|unreached| unreached.is_of(listed));
         let down_ms = if unreached.is_some() { UNREACHED_DOWN_MS } else { DOWN_MS };
         let reaches_majority =
@@ -147,6 +150,7 @@ impl<'a> Member<'a> {
             _ if all().any(|other| other.awaited_members.contains(&listed.name)) => {
                 NodeState::NeverStarted
             }
+            // Nodes send each other nothing until all initial members have started.
             _ if all().any(|other| !other.awaited_members.is_empty()) => NodeState::Up,
             Some(own) if own.failure.is_some() => NodeState::Failed,
             Some(own) if shut_down_ms.is_some_and(|ms| ms < own.uptime_ms) => NodeState::Restarting,
@@ -157,6 +161,7 @@ impl<'a> Member<'a> {
             None if is_suspected && silent_ms >= down_ms => NodeState::Down,
             None => NodeState::Up,
         };
+
         Member { listed, status, state, silent_ms, unreached }
     }
 

@@ -144,6 +144,7 @@ impl<'a> Shard<'a> {
         number: u32,
         reports: &Reports<'a>,
     ) -> Shard<'a> {
+        // A report with a replica is preferred, then one of a node that is up, then the newest.
         let rank = |(node, report): &&(&str, &ShardStatus)| {
             let position = |replica: &ReplicaStatus| {
                 (replica.term, replica.is_leader(), replica.applied_index)
@@ -154,6 +155,7 @@ impl<'a> Shard<'a> {
             )
         };
         let (_, newest) = *reports.iter().max_by_key(rank).expect("a node has reported it");
+
         // A node that has failed in one keyspace can still lead others. A removed one leads until
         // it has handed over.
         let can_lead = |name: &&str| {
@@ -167,6 +169,7 @@ impl<'a> Shard<'a> {
         let lacks_leader = declaration.level.has_leader() && leader.is_none();
         let leaderless_s =
             lacks_leader.then(|| leaderless_s(cluster, reports)).filter(|s| *s >= NO_LEADER_S);
+
         let sets =
             [&newest.voters, &newest.outgoing_voters].into_iter().filter(|nodes| !nodes.is_empty());
         let quorums =
@@ -185,6 +188,7 @@ impl<'a> Shard<'a> {
             behind: BTreeMap::new(),
             requests_per_s,
         };
+
         let replicas = reports.iter().filter_map(|(_, report)| report.replica.as_ref());
         let due_index = replicas.map(|replica| replica.earlier_index).max().unwrap_or(0);
         let up = shard.nodes().filter(|node| !lacks_leader && cluster.is_up(node));

@@ -69,12 +69,14 @@ fn of_keyspaces(status: &NodeStatus, names: &BTreeSet<String>) -> NodeStatus {
     // These texts can name any keyspace.
     let hidden =
         |text: &Option<String>| text.as_ref().map(|_| "its operator can see why".to_owned());
+
     let mut keyspaces: Vec<_> = status
         .keyspaces
         .iter()
         .filter(|keyspace| names.contains(&keyspace.name))
         .cloned()
         .collect();
+
     // A connection is refused before its keyspace is known.
     let mut refusals = status.keyspaces.iter().flat_map(|keyspace| &keyspace.refusals);
     let connections = refusals.find(|refusal| refusal.cause == RefusalCause::Connections);
@@ -84,6 +86,7 @@ fn of_keyspaces(status: &NodeStatus, names: &BTreeSet<String>) -> NodeStatus {
         });
         keyspace.refusals.extend(connections.cloned());
     }
+
     let backup = |backup: &BackupStatus| BackupStatus {
         error: hidden(&backup.error),
         fork: hidden(&backup.fork),
@@ -98,6 +101,8 @@ fn of_keyspaces(status: &NodeStatus, names: &BTreeSet<String>) -> NodeStatus {
         .onsets
         .iter()
         .filter(|onset| onset.subject.keyspace.as_ref().is_none_or(|name| names.contains(name)));
+
+    // The visible fields are listed, so that a new field is hidden by default.
     NodeStatus {
         name: status.name.clone(),
         node_id: status.node_id.clone(),

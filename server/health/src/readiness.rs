@@ -26,15 +26,11 @@ fn lags(
     keyspace: &KeyspaceStatus,
     shard: &ShardStatus,
 ) -> bool {
-    if !shard
-        .voters
-        .iter()
-        .chain(&shard.outgoing_voters)
-        .chain(&shard.learners)
-        .any(|name| *name == own.name)
-    {
+    let mut members = shard.voters.iter().chain(&shard.outgoing_voters).chain(&shard.learners);
+    if !members.any(|name| *name == own.name) {
         return false;
     }
+
     let applied = shard
         .replica
         .as_ref()
@@ -50,6 +46,7 @@ fn lags(
                 .iter()
                 .any(|member| member.name == *name && member.has_started && !member.is_suspected);
         };
+
         // The status of another node has no ids of keyspaces.
         let same = other.keyspaces.iter().filter(|other| other.name == keyspace.name);
         let replica = same
@@ -67,9 +64,11 @@ fn lags(
             } else {
                 replica.commit_index
             };
+            // `applied` is `None` if the own replica is missing or still copies. Then it lags.
             works && applied < Some(due)
         })
     };
+
     match &shard.leader {
         Some(leader) => lags_behind(leader),
         None => shard.voters.iter().any(lags_behind),

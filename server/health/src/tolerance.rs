@@ -11,6 +11,7 @@ pub fn tolerance(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Tolerance {
         let summary = "It has lost more than it tolerates.".to_owned();
         return Tolerance { nodes: None, regions: Vec::new(), summary };
     }
+
     // A write cannot count on a member that lacks data: it would wait until that has caught up.
     let counts = |shard: &Shard<'_>, node: &str| {
         cluster.is_up(node)
@@ -20,6 +21,7 @@ pub fn tolerance(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Tolerance {
     let spare =
         keyspace.shards.iter().map(|shard| shard.spare(|node| counts(shard, node)).unwrap_or(0));
     let nodes = spare.min().unwrap_or(0) as u32;
+
     let survives = |lost: &[&str]| {
         let remains = |shard: &Shard<'_>, node: &str| {
             counts(shard, node) && !lost.iter().any(|region| is_in(cluster, node, region))
@@ -27,10 +29,12 @@ pub fn tolerance(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Tolerance {
         keyspace.shards.iter().all(|shard| shard.spare(|node| remains(shard, node)).is_some())
     };
     let mut all = regions(cluster);
+    // A region without a node that is up is lost already.
     all.retain(|region| {
         cluster.members.keys().any(|node| cluster.is_up(node) && is_in(cluster, node, region))
     });
     let regions: Vec<&str> = all.iter().copied().filter(|region| survives(&[*region])).collect();
+
     let of_nodes = match nodes {
         0 => "It cannot lose another node".to_owned(),
         1 => "It can lose 1 more node".to_owned(),
@@ -47,6 +51,7 @@ pub fn tolerance(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Tolerance {
             format!("{of_nodes}. Of the regions, it can lose only one of {}.", list(several))
         }
     };
+
     Tolerance {
         nodes: Some(nodes),
         regions: regions.into_iter().map(str::to_owned).collect(),

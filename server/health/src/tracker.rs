@@ -195,22 +195,24 @@ impl Tracker {
         else {
             return;
         };
+
         status.disk.syncs = last.counters.syncs.saturating_sub(first.counters.syncs);
         status.disk.sync_us =
             last.counters.sync_us.saturating_sub(first.counters.sync_us) / status.disk.syncs.max(1);
         status.last_backup_unix_s = self.last_backup_unix_s;
         status.onsets = self.onsets();
         status.absent_members = self.absences.keys().cloned().collect();
+
         let since = |uptime_ms: u64| status.uptime_ms.saturating_sub(uptime_ms);
         status.rejoined_ms = self.forming_ms.max(self.cut_off_ms).map(since);
         // Nodes send each other nothing until all initial members have started.
         if let Some(formed_ms) = self.forming_ms.map(since) {
-            status
-                .members
-                .iter_mut()
-                .for_each(|member| member.silent_ms = member.silent_ms.min(formed_ms));
+            for member in &mut status.members {
+                member.silent_ms = member.silent_ms.min(formed_ms);
+            }
             status.cut_off_ms = status.cut_off_ms.map(|ms| ms.min(formed_ms));
         }
+
         let period_ms = last.uptime_ms.saturating_sub(first.uptime_ms).max(1000);
         let segments =
             last.counters.segments.saturating_sub(first.counters.segments).max(SEGMENTS_MIN);
@@ -218,10 +220,12 @@ impl Tracker {
             * last.counters.retransmitted.saturating_sub(first.counters.retransmitted)
             / segments;
         status.busiest_clients = self.busiest_clients(period_ms);
+
         // Jobs are facts of the catalog.
         status.events.retain(|event| event.kind == EventKind::Job);
         status.events.extend_from_slice(&self.events);
         self.last_minute.complete(status);
+
         let earlier = self
             .observations
             .iter()
@@ -233,6 +237,7 @@ impl Tracker {
                 split.lasted_s = since_ms
                     .map_or(0, |since_ms| status.uptime_ms.saturating_sub(*since_ms) / 1000);
             }
+
             // It can be newer than the last observation.
             let Some(&at) = positions.get(&identity(keyspace)) else { continue };
             let [before, after] =
@@ -252,6 +257,7 @@ impl Tracker {
                         earlier.map_or(0, |earlier| earlier.commit_indexes[at][number]);
                 }
             }
+
             keyspace.refusals = self.refusals(at);
             keyspace.reads = self.counters_of(at).map(|counters| counters.reads).sum();
             keyspace.writes = self.counters_of(at).map(|counters| counters.writes).sum();
@@ -295,6 +301,7 @@ impl Tracker {
     fn record(&mut self, status: &NodeStatus, counters: Counters) {
         self.rearrange(status, &counters);
         let uptime_ms = status.uptime_ms;
+
         let splits = status
             .keyspaces
             .iter()
@@ -302,6 +309,7 @@ impl Tracker {
         self.splits = splits
             .map(|split| (split, self.splits.get(&split).copied().unwrap_or(uptime_ms)))
             .collect();
+
         if counters.backups > self.observations.back().map_or(0, |last| last.counters.backups) {
             self.last_backup_unix_s = Some(status.unix_s);
         }
@@ -309,23 +317,24 @@ impl Tracker {
             self.forming_ms = Some(uptime_ms);
             self.leaders.clear();
         }
+
         let members = status.members.iter();
         let absent = members.filter(|member| {
             member.shut_down_ms.is_some() || member.is_suspected && member.silent_ms >= DOWN_MS
         });
         self.absences.extend(absent.map(|member| (member.name.clone(), uptime_ms)));
         self.absences.retain(|_, last_ms| *last_ms + STARTING_MS > uptime_ms);
+
         self.leaders.resize_with(status.keyspaces.len(), Vec::new);
         for (known, keyspace) in self.leaders.iter_mut().zip(&status.keyspaces) {
             known.resize(keyspace.shards.len(), (None, uptime_ms));
-            for (known, shard) in known
-                .iter_mut()
-                .zip(&keyspace.shards)
-                .filter(|(known, shard)| known.0 != shard.leader)
-            {
-                *known = (shard.leader.clone(), uptime_ms);
+            for (known, shard) in known.iter_mut().zip(&keyspace.shards) {
+                if known.0 != shard.leader {
+                    *known = (shard.leader.clone(), uptime_ms);
+                }
             }
         }
+
         let commit_indexes = |keyspace: &KeyspaceStatus| {
             keyspace
                 .shards

@@ -100,6 +100,7 @@ impl KeyspaceList {
         let selected = (0..DATABASES_MAX)
             .filter_map(|number| Some((number, declarations.selected(number)?.id)));
         let selected: Vec<_> = selected.collect();
+
         let describe = |keyspace: &Keyspace, state| {
             let (state, until_s) = match state {
                 KeyspaceState::Creating => (KeyspacePhase::Creating, None),
@@ -127,6 +128,7 @@ impl KeyspaceList {
                 awaited: awaited_members(list, keyspace.id),
             }
         };
+
         Ok(KeyspaceList {
             keyspaces: declarations
                 .iter()
@@ -200,33 +202,40 @@ pub(super) async fn respond(
     let query = &arguments.query;
     let id = query.value("id").map(str::parse::<u32>).transpose();
     let target = Target { name, id: id.map_err(|_| invalid("`id` must be the id of a keyspace"))? };
+
     if action == Action::ListKeyspaces {
         return list(server, &caller, query.has("fresh")).await;
-    } else if action == Action::GetKeyspace {
+    }
+    if action == Action::GetKeyspace {
         let list = fresh(server).await?.seen_by(&caller);
         return Ok(Page(json_response(
             StatusCode::OK,
             list.named(name).map_err(|error| refused(&error))?,
         )));
     }
+
     let list = KeyspaceList::of(server.handle.default_keyspace().local_view().members())?;
     let body = body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?;
     if action == Action::CreateKeyspace {
         return create(server, &caller, &list, parse(&body)?, query.has("keep_rights")).await;
-    } else if action == Action::CopyKeyspace {
+    }
+    if action == Action::CopyKeyspace {
         let job = transfer::copy(server, &caller, target, &parse(&body)?).await?;
         return Ok(Page(json_response(StatusCode::ACCEPTED, &job)));
-    } else if action == Action::ConvertKeyspace {
+    }
+    if action == Action::ConvertKeyspace {
         let conversion = transfer::convert(server, &caller, target, &parse(&body)?).await?;
         let status = if conversion.job.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK };
         return Ok(Page(json_response(status, &conversion)));
     }
+
     let mut settings = parse::<Map<String, Value>>(&body)?;
     // Only in a change of settings does `null` differ from a missing field.
     settings.retain(|_, value| !value.is_null() || action == Action::AlterKeyspace);
     let settings = settings.into_iter().map(|(name, value)| format!("{name}={value}"));
     let verb = uri.path().rsplit('/').next().unwrap_or_default();
     let audited = begin_audit(server, &caller, verb, name, settings.collect());
+
     let info = match action {
         Action::AlterKeyspace => alter(server, target, &parse(&body)?).await,
         Action::SplitKeyspace => split(server, target, parse(&body)?).await,
@@ -318,9 +327,11 @@ async fn split(
     let keyspace = target.find(&declarations).map_err(|error| refused(&error))?;
     let shards = keyspace.shard_set();
     let list = server.handle.default_keyspace().local_view().members().clone();
+
     let size = |shard: &usize| {
         let len_bytes =
             list.usage.get(&keyspace.id.shard(*shard)).map_or(0, |usage| usage.len_bytes);
+        // Among shards of equal size, the one with most buckets wins, then the lowest number.
         (len_bytes.max(Usage::LEN_MIN_BYTES), shards.buckets(*shard).len(), Reverse(*shard))
     };
     let is_meant = |candidate: &usize| shard.is_none_or(|shard| *candidate == usize::from(shard));
@@ -337,6 +348,7 @@ async fn split(
             _ => "a shard with only 64 hash slots cannot be split".to_owned(),
         }));
     };
+
     if server.handle.disk_is_low() {
         let text =
             "a disk of the cluster is almost full, so nothing was split: free space, and try again";
@@ -354,6 +366,7 @@ async fn split(
             return Err(json_error(ErrorCode::Conflict, &text));
         }
     }
+
     let change =
         |all: &Declarations| target.find(all).map(|_| Change::Split { name: name.into(), at });
     described(server, server.handle.change_keyspace(change).await)
@@ -405,6 +418,7 @@ async fn delete_keyspace(
             "a deleted keyspace keeps its data for at most 30 days: choose a shorter time",
         ));
     }
+
     let found =
         list.iter().find(|keyspace| keyspace.name == name && id.is_none_or(|id| id == keyspace.id));
     let mut info = found.cloned().ok_or_else(|| refused(&not_found(name)))?;
@@ -414,12 +428,15 @@ async fn delete_keyspace(
             format!("keyspace {name:?} is already deleted: to purge it, add ?id={}", info.id);
         return Err(json_error(ErrorCode::Conflict, &text));
     }
+
     let target = Target { name, id: Some(info.id) };
     let id = info.declaration.id;
     let was_serving = info.state == KeyspacePhase::Serving;
     if info.state == KeyspacePhase::Creating {
         return Err(refused(&ChangeRefusal::BeingCreated { name: info.name }));
-    } else if was_serving {
+    }
+    if was_serving {
+        // A continuous backup needs some time to get the last writes.
         keep_s = keep_s.max(server.handle.backup_settings().map_or(0, |_| BACKUP_KEEP_S));
         let until_s = server.handle.unix_s() + keep_s;
         let change = |all: &Declarations| {
@@ -428,6 +445,7 @@ async fn delete_keyspace(
         let changed = server.handle.change_keyspace(change).await;
         info = current(server, changed)?.unwrap_or_else(|| purged(info));
     }
+
     if keep_s > 0 || info.state == KeyspacePhase::Purged {
         return Ok(info);
     }

@@ -312,7 +312,9 @@ pub(super) async fn respond(
     let server = caller.server.clone();
     let server = &*server;
     let (mut parts, body) = request.into_parts();
+    // Some routes have no id, so this error counts only where the id is used.
     let id = arguments.text("id").parse::<JobId>().map_err(|_| not_found(&arguments.text("id")));
+
     let job = match action {
         Action::ListJobs => {
             return Ok(Page(list(server, &caller, arguments.query.has("fresh")).await?));
@@ -346,6 +348,7 @@ pub(super) async fn respond(
             return Ok(Page(json_response(StatusCode::ACCEPTED, &job)));
         }
     };
+
     Ok(Page(json_response(StatusCode::OK, &job)))
 }
 

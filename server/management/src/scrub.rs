@@ -86,6 +86,7 @@ pub(crate) async fn respond(
     let server = caller.server.clone();
     let (mut parts, body) = request.into_parts();
     let wanted: ScrubRequest = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
+
     let handle = &server.handle;
     let is_named =
         |member: &Member| wanted.members.is_empty() || wanted.members.contains(&member.name);
@@ -99,6 +100,7 @@ pub(crate) async fn respond(
     {
         return Err(invalid(&format!("no member is called {unknown:?}")).into());
     }
+
     // These reports are from before the request, so the first one of a member has only earlier
     // findings.
     let mut reports = handle.recovery_reports(false).await;
@@ -108,6 +110,7 @@ pub(crate) async fn respond(
     let responding =
         members.iter().map(|member| member.id).filter(|member| reports.contains_key(member));
     handle.request_scrub(&responding.collect(), id);
+
     let of_member = |member: Member| {
         let report = reports.remove(&member.id);
         let is_done = report.as_ref().is_some_and(|report| report.scrub.finished >= id);

@@ -28,8 +28,9 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
         out.push(many_down(cluster, keyspaces));
     }
     out.extend(alone.into_iter().chain(forming(cluster, keyspaces)));
+
     for (name, member) in &cluster.members {
-        out.extend(match member.state {
+        let finding = match member.state {
             NodeState::Up => {
                 client_port(cluster, name, member).or_else(|| redis_port(cluster, name, member))
             }
@@ -41,8 +42,10 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
             NodeState::NeverStarted => {
                 (!cluster.is_forming()).then(|| never_started(cluster, keyspaces, name, member))
             }
-        });
+        };
+        out.extend(finding);
     }
+
     let is_known = |endpoint: &&Unreached| {
         cluster
             .members
@@ -103,6 +106,7 @@ fn absence(
     let at_risk = names(keyspaces, |keyspace| {
         is_kept(keyspace) && tolerance(cluster, keyspace).nodes == Some(0)
     });
+
     let is_down = finding.kind == Kind::NodeDown;
     let mut impact = match (&stopped[..], &at_risk[..]) {
         ([], []) => {
@@ -122,11 +126,13 @@ fn absence(
         impact +=
             &format!(" Until {it_returns}, the others keep all tombstones of {}.", list(merging));
     }
-    match is_down && !stopped.is_empty() {
-        true => Finding { severity: Severity::Critical, ..finding }.affecting(stopped),
-        false => finding.affecting(names(keyspaces, is_kept)),
-    }
-    .impact(impact)
+
+    let finding = if is_down && !stopped.is_empty() {
+        Finding { severity: Severity::Critical, ..finding }.affecting(stopped)
+    } else {
+        finding.affecting(names(keyspaces, is_kept))
+    };
+    finding.impact(impact)
 }
 
 fn down(

@@ -92,23 +92,24 @@ fn unexplained(
     let (_, main) = all.iter().max_by_key(|(_, refusals)| refusals.requests)?;
     let requests: u64 = all.iter().map(|(_, refusals)| refusals.requests).sum();
     let nodes: BTreeSet<&str> = all.iter().map(|(node, _)| *node).collect();
+
     let had_election = keyspace
         .shards
         .iter()
         .any(|shard| shard.leader.is_some() && shard.newest.leader_for_s < RECENT_S);
     let is_expected = had_restart(cluster) || had_election && requests == 1;
-    let severity = match is_expected && all.iter().all(|(_, refusals)| is_interruption(refusals)) {
-        true => Severity::Note,
-        // The cluster does what the keyspace declares.
-        false
-            if all.iter().all(|(_, refusals)| {
-                matches!(refusals.cause, RefusalCause::Quota | RefusalCause::ReadOnly)
-            }) =>
-        {
-            Severity::Warning
-        }
-        false => critical_if(all.iter().any(|(_, refusals)| refusals.seconds > 1)),
+    let is_declared = |(_, refusals): &(&str, &RefusalStatus)| {
+        matches!(refusals.cause, RefusalCause::Quota | RefusalCause::ReadOnly)
     };
+    let severity = if is_expected && all.iter().all(|(_, refusals)| is_interruption(refusals)) {
+        Severity::Note
+    } else if all.iter().all(is_declared) {
+        // The cluster does what the keyspace declares.
+        Severity::Warning
+    } else {
+        critical_if(all.iter().any(|(_, refusals)| refusals.seconds > 1))
+    };
+
     let count = counted(requests, "request");
     let name = keyspace.name;
     let cause = main.cause.text();
@@ -121,6 +122,7 @@ fn unexplained(
     let finding = Finding::new(Kind::RequestsFail, severity, problem)
         .keyspace(name)
         .impact(format!("Some requests fail on {}.", list(&nodes)));
+
     let finding = match main.cause {
         RefusalCause::Quota | RefusalCause::ReadOnly => {
             finding.fix(format!("quorate keyspace show {name}"), "shows what it declares")

@@ -169,6 +169,7 @@ fn behind(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Opti
     if all.is_empty() {
         return None;
     }
+
     let lacking = names(keyspaces, |keyspace| {
         keyspace.shards.iter().any(|shard| shard.behind.contains_key(name))
     });
@@ -178,6 +179,7 @@ fn behind(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Opti
     let is_starting = cluster.is_starting(name);
     let is_normal =
         is_starting || !is_outrun && (receives || all.iter().all(|behind| behind.is_new));
+
     let lag: u64 = all.iter().map(|behind| behind.lag).sum();
     let finding = if is_normal {
         let received = bytes(transfers().map(|transfer| transfer.received_bytes).sum());
@@ -201,6 +203,7 @@ fn behind(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Opti
             format!("on {name}: write less, or make its link or its disk faster"),
         )
     };
+
     let impact =
         format!("Reads on {name} wait or are stale, and it does not help to tolerate a failure.");
     Some(finding.node(name).keyspaces(&lacking).impact(impact))

@@ -98,6 +98,7 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
         finding.affecting(limited.iter().copied()).fix(command, advice)
     };
     let usage = |limit| format!("it uses {} of {}", bytes(resident), bytes(limit));
+
     if let Some(max) = max.filter(|_| memory.is_full) {
         let problem = format!("{name} has reached its memory limit: {}.", usage(max));
         let impact = format!(
@@ -108,6 +109,7 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
             Finding::new(Kind::MemoryFull, Severity::Critical, problem).impact(impact),
         ));
     }
+
     if let Some(limit) =
         memory.limit_bytes.filter(|limit| reaches(resident, ALMOST_PERCENT, *limit))
     {
@@ -121,6 +123,8 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
             );
         return Some(finding);
     }
+
+    // Data that can be evicted does not count, because it causes no refusals.
     let max =
         max.filter(|max| reaches(resident.saturating_sub(evictable), ALMOST_PERCENT, *max))?;
     let problem = format!("{name} is near its memory limit: {}.", usage(max));
@@ -147,9 +151,11 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
         matches!(refusals.cause, RefusalCause::Memory | RefusalCause::Quota)
             && !refusals.error.starts_with("QUOTA")
     });
+
     let whose = if keyspace.shards.len() > 1 { "its share, by hash slots, of the" } else { "its" };
     let near = from(ALMOST_PERCENT);
     let limit = format!("{whose} quota-bytes of {}", bytes(max));
+    // While writes are refused, the shards that are near the limit count as full.
     let full = if refuses { near.clone() } else { from(100) };
     let finding = if !full.is_empty() {
         let problem = format!("{} has reached {limit}.", keyspace.part(&full));
@@ -164,6 +170,7 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
     } else {
         return None;
     };
+
     let command = match keyspace.declaration.select {
         Some(database) => format!("redis-cli -n {database} --bigkeys"),
         None => "redis-cli --bigkeys".to_owned(),
@@ -184,6 +191,7 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let name = keyspace.name;
     let used = report.live_len_bytes + history.len_bytes;
     let near = history.quota_bytes.filter(|quota| reaches(used, QUOTA_PERCENT, *quota));
+
     let finding = if history.has_space_alarm {
         let problem = format!(
             "The keyspace {name} has the alarm NOSPACE, with {} of keys, history and leases.",
@@ -204,6 +212,7 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
         Finding::new(Kind::QuotaAlmostUsed, Severity::Warning, problem)
             .impact("At the quota, writes that add data will be refused.")
     };
+
     let finding = match history.len_bytes > report.live_len_bytes {
         true if history.compacted_revision < history.revision && history.revision > 1 => finding
             .fix(

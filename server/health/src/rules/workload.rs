@@ -243,6 +243,7 @@ fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
         let is_default = keyspace == DEFAULT_KEYSPACE;
         let option = if is_default { String::new() } else { format!(" --keyspace {keyspace}") };
         let place = if is_default { String::new() } else { format!(" in {keyspace}") };
+
         if late > 0 {
             let problem =
                 format!("The calls of {}{place} fail or have to wait.", counted(late, "saga"));
@@ -254,6 +255,7 @@ fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
                 );
             out.push(finding.keyspace(keyspace));
         }
+
         if late_instances > 0 {
             let problem = format!(
                 "An expected event is late for {}{place}.",
@@ -267,6 +269,7 @@ fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
                 );
             out.push(finding.keyspace(keyspace));
         }
+
         if restored > 0 {
             let problem = format!("A restore has parked {}{place}.", counted(restored, "saga"));
             let filter = format!("--because 'restored from a backup'{option}");

@@ -122,6 +122,7 @@ pub(super) async fn convert(
     let declarations = server.handle.declarations();
     let was = target.find(&declarations).map_err(|error| refused(&error))?;
     let now = with_settings(was, &request.settings)?;
+
     // Splits add shards without changing the declaration.
     let merges = request
         .settings
@@ -131,6 +132,7 @@ pub(super) async fn convert(
         && now.shards.is_some_and(|shards| shards != was.shard_count());
     let moves_keys =
         merges || matches!(now.replacing(was), Err(DeclarationError::NeedsConversion { .. }));
+
     let declaration = now.converting(was).map_err(|error| refused(&error.into()))?;
     let limits = if moves_keys { limits(was, &declaration) } else { Vec::new() };
     let mut conversion = Conversion {
@@ -141,6 +143,7 @@ pub(super) async fn convert(
         examples: Vec::new(),
         job: None,
     };
+
     if moves_keys && request.dry_run {
         find_incompatible_keys(server, was, &mut conversion).await?;
     } else if moves_keys {

@@ -21,6 +21,7 @@ pub(super) fn add(text: &mut MetricsText, handle: &Handle, status: &NodeStatus) 
             );
         }
     }
+
     let name = "quorate_request_duration_seconds";
     text.family(
         name,
@@ -33,12 +34,13 @@ pub(super) fn add(text: &mut MetricsText, handle: &Handle, status: &NodeStatus) 
             text.histogram(name, &[("keyspace", keyspace.name())], &counted);
         }
     }
+
     let mut family = |name: &str, help: &str, value: fn(&KeyspaceStatus) -> Option<f64>| {
         text.family(name, "gauge", help);
         for keyspace in &status.keyspaces {
-            value(keyspace)
-                .into_iter()
-                .for_each(|value| text.sample(name, &[("keyspace", &keyspace.name)], value));
+            if let Some(value) = value(keyspace) {
+                text.sample(name, &[("keyspace", &keyspace.name)], value);
+            }
         }
     };
     family(
@@ -51,6 +53,7 @@ pub(super) fn add(text: &mut MetricsText, handle: &Handle, status: &NodeStatus) 
         "The most elections in one shard in the last minute, without restarts.",
         |keyspace| Some(keyspace.elections as f64),
     );
+
     let or_infinite =
         |bytes: Option<u64>| bytes.map_or("+Inf".to_owned(), |bytes| bytes.to_string());
     text.gauge(

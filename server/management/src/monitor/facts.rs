@@ -69,6 +69,7 @@ pub(super) fn status(server: &Server) -> NodeStatus {
     let failure = handle.failure().borrow().as_ref().map(ToString::to_string);
     let of_keyspace =
         |keyspace: Keyspace| keyspaces::status(handle, &keyspace, default.members(), &names);
+
     NodeStatus {
         name: handle.name().to_owned(),
         node_id: handle.node_id().to_string(),
@@ -237,6 +238,7 @@ fn of_members(
     let shutdowns = handle.member_shutdowns();
     let traffic = handle.meters().traffic.by_peer();
     let links = handle.links();
+
     let of_member = |member: Member| {
         let link = links.get(&member.id);
         let is_replaced = member.is_learner && list.is_replaced(member.id);
@@ -276,6 +278,7 @@ fn of_members(
             region: Some(member.region).filter(|region| !region.is_empty()),
         }
     };
+
     let mut all: Vec<MemberStatus> = members.into_iter().map(of_member).collect();
     all.sort_by(|left, right| left.name.cmp(&right.name));
     all

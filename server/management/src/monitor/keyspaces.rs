@@ -124,6 +124,7 @@ fn with_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &Nam
         .filter(|target| *target != members)
         .into_iter()
         .flat_map(|target| target.members());
+
     let follower = |(id, index): &(NodeId, LogIndex)| FollowerStatus {
         name: names.of(*id),
         index: index.0,
@@ -146,6 +147,7 @@ fn with_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &Nam
         followers: status.followers.iter().map(follower).collect(),
         ..data(shard)
     };
+
     ShardStatus {
         number: status.group.0 - shard.id().0,
         leader: status.leader.map(|id| names.of(id)),
@@ -180,11 +182,13 @@ fn without_leader(
         }
         None => (names.all(status.members.members()), Vec::new(), Vec::new()),
     };
+
     let kept = shard
         .redis_shard()
         .replica
         .filter(|replica| replica.shards > 0 && status.members.contains(me));
     let replica = kept.map(|replica| {
+        // There is no log, so the number of updates is reported as both indexes.
         let updates = replica.version.iter().map(|(_, count)| count).sum();
         let received_bytes = replica.copied_len_bytes;
         let is_outrun = replica.is_outrun();
@@ -198,6 +202,7 @@ fn without_leader(
             ..data(shard)
         }
     });
+
     ShardStatus {
         number: status.group.0 - shard.id().0,
         voters,
