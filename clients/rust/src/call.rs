@@ -290,11 +290,13 @@ impl Core {
         let mut attempt = 0;
         let mut rounds = 0;
         let mut may_be_done = false;
+
         loop {
             let untried = self.channels.len().saturating_sub(attempt as usize).max(1);
             let left = deadline.saturating_duration_since(Instant::now());
             let share = if !may_go_on { left } else { left / untried as u32 };
             let (index, channel) = self.pick(attempt);
+
             let mut request = Request::new(());
             self.add_headers(request.metadata_mut());
             if let Some(number) = number {
@@ -324,6 +326,7 @@ impl Core {
             if delivery != Delivery::Refused {
                 self.leave(index);
             }
+
             let all_tried = attempt as usize >= self.channels.len();
             rounds += u32::from(all_tried);
             let wait = if all_tried { pause(PAUSES, rounds) } else { Duration::ZERO };

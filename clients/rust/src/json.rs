@@ -71,11 +71,13 @@ async fn send(
     request
         .headers_mut()
         .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+
     // The session of other calls belongs to another keyspace.
     request.headers_mut().remove(SESSION_HEADER);
     if let Some(session) = &message.session {
         request.headers_mut().insert(SESSION_HEADER, locked(session).clone());
     }
+
     std::future::poll_fn(|context| channel.poll_ready(context)).await.map_err(broken)?;
     let response = channel.call(request).await.map_err(broken)?;
     let status = response.status();
@@ -84,6 +86,7 @@ async fn send(
     {
         locked(session).clone_from(token);
     }
+
     let body = Limited::new(response.into_body(), RESPONSE_LEN_MAX_BYTES).collect().await;
     let body = body.map_err(Status::from_error)?.to_bytes();
     // Over a rate limit, which is a result like others.
