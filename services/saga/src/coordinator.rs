@@ -7,7 +7,7 @@
 //! has a long queue.
 
 mod backlog;
-mod focus;
+mod current;
 mod live;
 mod memory;
 mod messages;
@@ -27,7 +27,7 @@ use crate::response::{CallResult, ResponseKind, Unknown};
 use crate::signal::NoSignal;
 use crate::step::Operation;
 use backlog::Backlog;
-use focus::CurrentSaga;
+use current::CurrentSaga;
 use live::{ActiveSaga, Phase, unix_ms};
 use memory::Memory;
 use quorate_resilience::Outcome;
@@ -40,7 +40,7 @@ use std::time::Duration;
 use versions::Versions;
 
 pub(crate) use backlog::Room;
-pub(crate) use focus::SagaRecorder;
+pub(crate) use current::SagaRecorder;
 pub use messages::{Effect, Input, Order, Refusal, ServiceCall};
 pub use versions::StoredDefinition;
 

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, timeout};
 
 use super::BenchError;
-use super::lane::Lane;
+use super::connection::Lane;
 use super::run::{FAILURE_PAUSE, Run, call, settle};
 use super::tally::Tally;
 use super::wire::{Failure, Stream};

@@ -10,7 +10,7 @@ use quorate_os::Process;
 use quorate_types::Rng;
 use tokio::task::{JoinSet, LocalSet};
 
-use super::lane::Lane;
+use super::connection::Lane;
 use super::report::{Latency, Report, ServerUse};
 use super::run::{FAILURE_PAUSE, Run, call, settle};
 use super::tally::Tally;

@@ -10,8 +10,8 @@
 //! A closed loop slows down with its server, so it hides delays that clients in an open system
 //! would see. Compare latencies only with equal concurrency.
 
+mod connection;
 mod fanout;
-mod lane;
 mod load;
 mod renew;
 mod report;

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::BenchError;
-use super::lane::Lane;
+use super::connection::Lane;
 use super::run::{FAILURE_PAUSE, Run, call, settle};
 use super::tally::Tally;
 use super::wire::{self, Failure, Stream};

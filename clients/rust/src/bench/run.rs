@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Request};
 use tokio::time::timeout;
 
-use super::lane::Lane;
+use super::connection::Lane;
 use super::request::{Kind, RequestGenerator};
 use super::tally::{Gap, Tally};
 use super::target::Target;

@@ -1,6 +1,6 @@
 //! Which records are saved next, and which of them share a commit.
 
-use super::focus::CurrentSaga;
+use super::current::CurrentSaga;
 use super::live::ActiveSaga;
 use quorate_record_store::Commit;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
