@@ -8,7 +8,7 @@ import { request, showUser, signIn } from "./session.js";
 import { showShards } from "./shards.js";
 
 /** @typedef {{ from: number, to: number, kind: string, leads?: string[] }} Span */
-/** @typedef {{ name: string, spans: Span[] }} Lane */
+/** @typedef {{ name: string, spans: Span[] }} Track */
 /**
  * @typedef {object} KeyspaceHealth
  * @property {string} name
@@ -50,7 +50,7 @@ import { showShards } from "./shards.js";
  * @typedef {object} Overview
  * @property {string} node
  * @property {Health} health
- * @property {{ from: number, to: number, nodes: Lane[], keyspaces: Lane[] }} timeline
+ * @property {{ from: number, to: number, nodes: Track[], keyspaces: Track[] }} timeline
  * @property {KeyspaceRow[]} keyspaces
  * @property {(NodeRow & import("./clients.js").NodeClients)[]} nodes
  */
@@ -132,14 +132,14 @@ function drawTimeline({ from, to, nodes, keyspaces }) {
   const parts = [svg("pattern", stripes, svg("rect", { width: 3, height: 6 }))];
   const height = nodes.length + keyspaces.length > 16 ? 14 : 22;
   let y = 20;
-  /** @param {Lane} lane */
-  const drawLane = (lane) => {
-    const name = lane.name.length > 14 ? `${lane.name.slice(0, 13)}…` : lane.name;
+  /** @param {Track} track */
+  const drawTrack = (track) => {
+    const name = track.name.length > 14 ? `${track.name.slice(0, 13)}…` : track.name;
     parts.push(svg("text", { x: NAMES_WIDTH - 8, y: y + height / 2 + 4, "text-anchor": "end" }, name));
-    for (const span of lane.spans.filter((span) => span.to > from)) {
+    for (const span of track.spans.filter((span) => span.to > from)) {
       const long = x(span.to) - x(span.from);
       const description = span.leads ? `leads ${span.leads.join(", ")}` : document.querySelector(`.legend .${span.kind}`)?.textContent ?? "";
-      const title = svg("title", {}, `${lane.name}, ${clock(span.from)} to ${clock(span.to)}: ${description}`);
+      const title = svg("title", {}, `${track.name}, ${clock(span.from)} to ${clock(span.to)}: ${description}`);
       const inset = span.kind === "idle" ? height / 2 - 1 : 0;
       const box = { x: x(span.from), y: y + inset, width: Math.max(2, long), height: height - 2 * inset, rx: 2, class: span.kind };
       parts.push(svg("rect", box, title));
@@ -149,9 +149,9 @@ function drawTimeline({ from, to, nodes, keyspaces }) {
     }
     y += height + 5;
   };
-  byName(nodes).forEach(drawLane);
+  byName(nodes).forEach(drawTrack);
   y += 10;
-  keyspaces.forEach(drawLane);
+  keyspaces.forEach(drawTrack);
   const step = [10, 30, 60, 120, 300].find((step) => (to - from) / step * 90 <= width - NAMES_WIDTH) ?? 600;
   for (let ago = 0; ago <= to - from; ago += step) {
     const at = x(to - ago);

@@ -10,7 +10,7 @@ pub(crate) mod transfer;
 
 pub(super) use routes::ROUTES;
 
-use crate::request::{check_no_heirs, failed, invalid, parse, refused, unavailable};
+use crate::request::{check_no_leftover_rights, failed, invalid, parse, refused, unavailable};
 use axum::extract::Request;
 use http::StatusCode;
 use quorate_driver::{AuditEvent, AuditKind, ChangeError, Changed, RequestFailure, audit_name};
@@ -181,7 +181,7 @@ async fn create(
     keeps_rights: bool,
 ) -> Result<Page, Page> {
     if !keeps_rights && list.keyspaces.iter().all(|listed| listed.name != keyspace.name) {
-        check_no_heirs(server, &keyspace.name)?;
+        check_no_leftover_rights(server, &keyspace.name)?;
     }
     let audited = begin_audit(server, caller, "create", &keyspace.name, vec![keyspace.line()]);
     let user = caller.principal.name().unwrap_or_default().to_owned();

@@ -78,22 +78,22 @@ fn refused_members(refusal: MemberRefusal) -> Response {
 }
 
 /// Rights name their keyspace, so those of a deleted one would open the next one with this name.
-pub(crate) fn check_no_heirs(server: &Server, name: &str) -> Result<(), Response> {
+pub(crate) fn check_no_leftover_rights(server: &Server, name: &str) -> Result<(), Response> {
     let view = server.handle.default_keyspace().local_view();
     let users = view.auth().users().filter(|(_, user)| user.homes.contains(name));
     let roles = view
         .auth()
         .roles()
         .filter(|(_, role)| role.permissions.iter().any(|permission| permission.keyspace == name));
-    let heirs = users
+    let holders = users
         .map(|(user, _)| format!("user {user}"))
         .chain(roles.map(|(role, _)| format!("role {role}")));
-    let heirs = heirs.take(10).collect::<Vec<_>>().join(", ");
-    if heirs.is_empty() {
+    let holders = holders.take(10).collect::<Vec<_>>().join(", ");
+    if holders.is_empty() {
         return Ok(());
     }
     let text = format!(
-        "keyspace {name:?} was not created, because these still have rights for its name: {heirs}. Remove them with \
+        "keyspace {name:?} was not created, because these still have rights for its name: {holders}. Remove them with \
          `quorate user` and `quorate role`, or keep them with `quorate keyspace create --keep-rights`"
     );
     Err(json_error(ErrorCode::Conflict, &text))

@@ -138,12 +138,12 @@ impl From<io::Error> for Failure {
 /// A consumer.
 pub struct Consumer {
     source: Source,
-    worker: Worker,
+    context: PartitionContext,
 }
 
 /// What the tasks of all partitions have in common.
 #[derive(Clone)]
-struct Worker {
+struct PartitionContext {
     action: Arc<Action>,
     data: RedisServer,
     options: Arc<ConsumerOptions>,
@@ -166,8 +166,13 @@ impl Consumer {
     ) -> Result<Consumer, TargetError> {
         let data = RedisServer::new(to, tls).map_err(TargetError)?;
         let source = source.read_by(&format!("consumer:{}", options.name));
-        let worker = Worker { action: Arc::new(action), data, options: Arc::new(options), metrics };
-        Ok(Consumer { source, worker })
+        let context = PartitionContext {
+            action: Arc::new(action),
+            data,
+            options: Arc::new(options),
+            metrics,
+        };
+        Ok(Consumer { source, context })
     }
 
     /// Consumes until `stop` is ready. All partitions work at the same time.
@@ -180,7 +185,7 @@ impl Consumer {
             ended = self.consume() => ended?,
             () = stop => return Ok(()),
         }
-        let metrics = &self.worker.metrics;
+        let metrics = &self.context.metrics;
         let lost = metrics.lost.load(Ordering::Relaxed);
         let dead = metrics.dead.load(Ordering::Relaxed);
         if lost > 0 {
@@ -201,12 +206,12 @@ impl Consumer {
     async fn partitions(&self, from: usize) -> Result<Vec<Partition>, Failure> {
         let mut partitions = self.source.partitions(from).await?;
         if let Some(first) =
-            partitions.first().filter(|_| from == 0 && self.worker.options.new_only)
+            partitions.first().filter(|_| from == 0 && self.context.options.new_only)
         {
-            let mut positions = self.worker.positions(first);
+            let mut positions = self.context.positions(first);
             let mut starts = Vec::new();
             for partition in &mut partitions {
-                let key = key_of(&self.worker.options.name, &partition.name());
+                let key = key_of(&self.context.options.name, &partition.name());
                 starts.push([key, partition.start(true).await?]);
             }
             positions.begin(&starts).await?;
@@ -225,14 +230,14 @@ impl Consumer {
                     count += partitions.len();
                     failures = 0;
                     for partition in partitions {
-                        tasks.spawn(self.worker.clone().run(partition));
+                        tasks.spawn(self.context.clone().run(partition));
                     }
                     PARTITIONS_EVERY
                 }
                 Err(Failure::Final(reason)) => return Err(reason),
                 Err(Failure::Transient(reason)) => {
                     tracing::warn!(reason, "the consumer tries again");
-                    self.worker.metrics.failures.fetch_add(1, Ordering::Relaxed);
+                    self.context.metrics.failures.fetch_add(1, Ordering::Relaxed);
                     failures += 1;
                     BACKOFF.pause(failures, &mut rng)
                 }
@@ -254,7 +259,7 @@ impl Consumer {
     }
 }
 
-impl Worker {
+impl PartitionContext {
     fn positions(&self, partition: &Partition) -> Positions {
         Positions::new(
             Connection::new(self.data.clone()),

@@ -276,8 +276,8 @@ impl Log {
         }
 
         // If a limit has cut the result, only the transactions that end in it count as read.
-        let is_whole = (rows.len() as i64) < rows_max && last < i64::from(changes_max);
-        if is_whole {
+        let is_complete = (rows.len() as i64) < rows_max && last < i64::from(changes_max);
+        if is_complete {
             position.ends.push(until);
         } else if position.ends.is_empty() {
             // A large transaction: this is a part of it.
@@ -286,7 +286,7 @@ impl Log {
             position.unpublished.extend(open.iter().map(|event| (event.seq, Lsn(u64::MAX))));
             events = open;
         }
-        Ok((events, !is_whole || until < end))
+        Ok((events, !is_complete || until < end))
     }
 }
 

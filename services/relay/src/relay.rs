@@ -370,7 +370,7 @@ enum TaskResult {
         /// How many events the read could have returned.
         capacity: usize,
         /// Whether the read left out no aggregate.
-        is_whole: bool,
+        is_unfiltered: bool,
         backlog: Option<Backlog>,
     },
     Failed(DatabaseError),
@@ -471,7 +471,7 @@ impl Active {
         let removals = std::mem::take(&mut self.removals);
         let limit = (READ_LEN_BYTES / self.payload_len_bytes).max(1);
         let capacity = if self.is_stopping { 0 } else { self.schedule.capacity().min(limit) };
-        let is_whole = self.schedule.is_empty();
+        let is_unfiltered = self.schedule.is_empty();
         let busy = busy_keys(self.schedule.busy());
 
         let now = self.now();
@@ -485,7 +485,7 @@ impl Active {
                 // After the read, which would otherwise return the same events.
                 let unparked = source.unpark(now, unpark_limit).await?;
                 let backlog = if counts { Some(source.backlog().await?) } else { None };
-                Ok(TaskResult::Exchanged { exchange, unparked, capacity, is_whole, backlog })
+                Ok(TaskResult::Exchanged { exchange, unparked, capacity, is_unfiltered, backlog })
             };
             exchange.await.unwrap_or_else(TaskResult::Failed)
         });
@@ -503,7 +503,7 @@ impl Active {
                 exchange: Exchange { removed, unsaved, read },
                 unparked,
                 capacity,
-                is_whole,
+                is_unfiltered,
                 backlog,
             } => {
                 self.is_exchanging = false;
@@ -527,7 +527,7 @@ impl Active {
                 let may_have_more = has_freed || (!read.is_empty() && read.len() == capacity);
                 self.next_read =
                     Instant::now() + if may_have_more { Duration::ZERO } else { self.pause };
-                let is_empty = is_whole && read.is_empty();
+                let is_empty = is_unfiltered && read.is_empty();
 
                 // The longest payload limits how many events the next read takes.
                 let retried =

@@ -1,12 +1,12 @@
 //! Decides which event is sent next.
 //!
-//! **Idea.** Each aggregate has a lane. Only the first batch of a lane is in flight, so the order
+//! **Idea.** Each aggregate has a queue. Only the first batch of a queue is in flight, so the order
 //! is kept, and a failing event holds up no other aggregate. After a failure, events are sent one
-//! by one. A lane exists until the table no longer contains its published events. Until then, no
+//! by one. A queue exists until the table no longer contains its published events. Until then, no
 //! further events of this aggregate are read. Retries keep their pauses, and leave half of the
 //! requests in flight to first attempts.
 //!
-//! If many aggregates are blocked, their lanes would fill the memory. So they are *parked*: the
+//! If many aggregates are blocked, their queues would fill the memory. So they are *parked*: the
 //! database keeps their history, and leaves their events out of reads, until their next attempt.
 //!
 //! **Invariant.** An event is sent only after all earlier ones of its aggregate were published, or
@@ -157,8 +157,9 @@ pub struct Unparked {
     pub left_since: Option<Time>,
 }
 
+/// The events of one aggregate that are in memory, in order.
 #[derive(Default, Debug)]
-struct Lane {
+struct AggregateQueue {
     /// The first ones are in flight, or wait for their next attempt.
     events: VecDeque<Arc<Event>>,
     history: History,
@@ -169,14 +170,14 @@ struct Lane {
 /// Schedules events, in order within each aggregate.
 #[derive(Debug)]
 pub struct Schedule {
-    lanes: BTreeMap<Arc<Aggregate>, Lane>,
-    /// The lanes whose next request is a first attempt.
+    queues: BTreeMap<Arc<Aggregate>, AggregateQueue>,
+    /// The queues whose next request is a first attempt.
     due: BTreeSet<(Time, Arc<Aggregate>)>,
-    /// The lanes whose last request has failed.
+    /// The queues whose last request has failed.
     retries: BTreeSet<(Time, Arc<Aggregate>)>,
     /// [`RETRIES_MAX`], except in tests.
     retries_max: usize,
-    /// Aggregates that have no lane anymore, and must be parked before the next read.
+    /// Aggregates that have no queue anymore, and must be parked before the next read.
     to_park: Vec<Parked>,
     /// How many aggregates are parked, and when their oldest event was read.
     parked: usize,
@@ -212,7 +213,7 @@ impl Schedule {
         seed: u64,
     ) -> Schedule {
         Schedule {
-            lanes: BTreeMap::new(),
+            queues: BTreeMap::new(),
             due: BTreeSet::new(),
             retries: BTreeSet::new(),
             retries_max: RETRIES_MAX,
@@ -248,31 +249,32 @@ impl Schedule {
 
     /// The aggregates whose events must not be read now, besides the parked ones.
     pub fn busy(&self) -> impl Iterator<Item = &Aggregate> {
-        self.lanes.keys().map(|aggregate| &**aggregate)
+        self.queues.keys().map(|aggregate| &**aggregate)
     }
 
     /// Whether no aggregate is busy or parked.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.lanes.is_empty() && self.without_lane() == 0
+        self.queues.is_empty() && self.without_queue() == 0
     }
 
     /// How many blocked aggregates are parked, or about to be.
-    fn without_lane(&self) -> usize {
+    fn without_queue(&self) -> usize {
         self.parked + self.to_park.len()
     }
 
     /// How many aggregates wait because their first event cannot be published.
     #[must_use]
     pub fn blocked(&self) -> usize {
-        self.lanes.values().filter(|lane| lane.history.failures > 0).count() + self.without_lane()
+        self.queues.values().filter(|queue| queue.history.failures > 0).count()
+            + self.without_queue()
     }
 
     /// How long the oldest unpublished event has waited since it was read.
     #[must_use]
     pub fn oldest(&self, now: Time) -> Duration {
-        let waiting = self.lanes.values().filter(|lane| !lane.events.is_empty());
-        let oldest = waiting.map(|lane| lane.history.since).chain(self.parked_since).min();
+        let waiting = self.queues.values().filter(|queue| !queue.events.is_empty());
+        let oldest = waiting.map(|queue| queue.history.since).chain(self.parked_since).min();
         oldest.map_or(Duration::ZERO, |since| now.since(since))
     }
 
@@ -281,16 +283,16 @@ impl Schedule {
     pub fn add(&mut self, now: Time, events: Vec<Event>) {
         for event in events {
             let aggregate = Arc::new(event.aggregate.clone());
-            let new = || Lane {
+            let new = || AggregateQueue {
                 history: History { since: now, ..History::default() },
-                ..Lane::default()
+                ..AggregateQueue::default()
             };
-            let lane = self.lanes.entry(aggregate.clone()).or_insert_with(new);
-            assert_eq!(lane.unremoved, 0, "{aggregate:?} was read while it was busy");
-            if lane.events.is_empty() {
+            let queue = self.queues.entry(aggregate.clone()).or_insert_with(new);
+            assert_eq!(queue.unremoved, 0, "{aggregate:?} was read while it was busy");
+            if queue.events.is_empty() {
                 self.due.insert((now, aggregate));
             }
-            lane.events.push_back(Arc::new(event));
+            queue.events.push_back(Arc::new(event));
             self.held += 1;
         }
     }
@@ -326,9 +328,9 @@ impl Schedule {
 
         for (event, history) in events {
             let aggregate = Arc::new(event.aggregate.clone());
-            let lane = Lane { events: [Arc::new(event)].into(), history, unremoved: 0 };
+            let queue = AggregateQueue { events: [Arc::new(event)].into(), history, unremoved: 0 };
             assert!(
-                self.lanes.insert(aggregate.clone(), lane).is_none(),
+                self.queues.insert(aggregate.clone(), queue).is_none(),
                 "{aggregate:?} was read while parked"
             );
             self.retries.insert((now, aggregate));
@@ -338,27 +340,27 @@ impl Schedule {
 
     /// The next events to send, all of one aggregate. Empty if none is due.
     pub fn next_batch(&mut self, now: Time) -> Vec<Arc<Event>> {
-        let Some(next) = self.next_lane().filter(|(due, _)| *due <= now).cloned() else {
+        let Some(next) = self.next_queue().filter(|(due, _)| *due <= now).cloned() else {
             return Vec::new();
         };
-        let lane = self.lanes.get(&next.1).expect("what is due has a lane");
-        let is_retry = lane.history.failures > 0;
-        let queue = if is_retry { &mut self.retries } else { &mut self.due };
-        assert!(queue.remove(&next), "the failures of a lane decide its queue");
+        let queue = self.queues.get(&next.1).expect("what is due has a queue");
+        let is_retry = queue.history.failures > 0;
+        let set = if is_retry { &mut self.retries } else { &mut self.due };
+        assert!(set.remove(&next), "a queue is in `retries` exactly if it has failures");
         self.sending += 1;
         self.retrying += usize::from(is_retry);
         let len = if is_retry { 1 } else { self.batch_max };
-        lane.events.iter().take(len).cloned().collect()
+        queue.events.iter().take(len).cloned().collect()
     }
 
     /// When [`Schedule::next_batch`] has events again, unless some come back before.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        self.next_lane().map(|(due, _)| *due)
+        self.next_queue().map(|(due, _)| *due)
     }
 
-    /// The lane that is due first, among those for which another request may be in flight.
-    fn next_lane(&self) -> Option<&(Time, Arc<Aggregate>)> {
+    /// The queue that is due first, among those for which another request may be in flight.
+    fn next_queue(&self) -> Option<&(Time, Arc<Aggregate>)> {
         let retry = self.retries.first().filter(|_| self.retrying < self.concurrency.div_ceil(2));
         self.due.first().into_iter().chain(retry).min().filter(|_| self.sending < self.concurrency)
     }
@@ -385,12 +387,12 @@ impl Schedule {
             && self.is_given_up(now, &aggregate, is_alone, has_arrived, is_rejected);
         debug_assert!(is_alone || !is_dead, "only an event that was sent alone is given up");
 
-        let lane = self.lanes.get_mut(&aggregate).expect("events on their way have a lane");
-        let was_retry = lane.history.failures > 0;
+        let queue = self.queues.get_mut(&aggregate).expect("events in flight have a queue");
+        let was_retry = queue.history.failures > 0;
         self.retrying -= usize::from(was_retry);
         if failure.is_some() && !is_dead {
-            lane.history.failures = lane.history.failures.saturating_add(1);
-            let backoff = BACKOFF.pause(lane.history.failures, &mut self.rng);
+            queue.history.failures = queue.history.failures.saturating_add(1);
+            let backoff = BACKOFF.pause(queue.history.failures, &mut self.rng);
             let pause = backoff.max(requested_pause.unwrap_or_default());
             self.failures = self.failures.saturating_add(1);
             self.retry_at(now + pause, aggregate);
@@ -404,13 +406,13 @@ impl Schedule {
         }
 
         // The batch was published, or it is a dead letter. Both leave the table.
-        lane.events.drain(..batch.len());
+        queue.events.drain(..batch.len());
         self.held -= batch.len();
-        lane.unremoved += batch.len();
-        lane.history.failures = 0;
-        lane.history.rejections = 0;
+        queue.unremoved += batch.len();
+        queue.history.failures = 0;
+        queue.history.rejections = 0;
         self.published += u64::from(!is_dead);
-        if !lane.events.is_empty() {
+        if !queue.events.is_empty() {
             self.due.insert((now, aggregate));
         }
 
@@ -423,24 +425,24 @@ impl Schedule {
             .collect()
     }
 
-    /// Schedules the next attempt of a lane that has failed, and leaves as much memory as possible
+    /// Schedules the next attempt of a queue that has failed, and leaves as much memory as possible
     /// to other aggregates.
     fn retry_at(&mut self, due: Time, aggregate: Arc<Aggregate>) {
         // The parked ones count, too. So all take turns, and none of them keeps its place in memory
         // forever.
-        let is_crowded = self.retries.len() + self.without_lane() >= self.retries_max;
-        let lane = self.lanes.get_mut(&aggregate).expect("events on their way have a lane");
+        let is_crowded = self.retries.len() + self.without_queue() >= self.retries_max;
+        let queue = self.queues.get_mut(&aggregate).expect("events in flight have a queue");
         if self.is_reread {
-            self.held -= lane.events.len() - 1;
-            lane.events.truncate(1);
+            self.held -= queue.events.len() - 1;
+            queue.events.truncate(1);
         }
 
-        // A lane with published events stays until they are removed. It is parked after its next
+        // A queue with published events stays until they are removed. It is parked after its next
         // failure.
-        if self.is_reread && is_crowded && lane.unremoved == 0 {
-            let seq = lane.events[0].seq;
-            let history = lane.history;
-            self.lanes.remove(&aggregate);
+        if self.is_reread && is_crowded && queue.unremoved == 0 {
+            let seq = queue.events[0].seq;
+            let history = queue.history;
+            self.queues.remove(&aggregate);
             self.held -= 1;
             self.to_park.push(Parked {
                 aggregate: Arc::unwrap_or_clone(aggregate),
@@ -464,23 +466,23 @@ impl Schedule {
     ) -> bool {
         let published = self.published;
         let blocked = self.blocked();
-        let lane = self.lanes.get_mut(aggregate).expect("events on their way have a lane");
-        if lane.history.failures == 0 {
-            lane.history.failing_since = now;
-            lane.history.published = published;
-            lane.history.published_before_failures = published;
+        let queue = self.queues.get_mut(aggregate).expect("events in flight have a queue");
+        if queue.history.failures == 0 {
+            queue.history.failing_since = now;
+            queue.history.published = published;
+            queue.history.published_before_failures = published;
         }
         // Since the last failure.
         let has_taken_others =
-            std::mem::replace(&mut lane.history.published, published) < published;
+            std::mem::replace(&mut queue.history.published, published) < published;
         let is_for_all = !has_taken_others && blocked > 1;
         // It is unknown which event of a batch is the bad one.
         if !is_alone {
             return false;
         }
-        lane.history.rejections += u32::from(has_arrived && (is_rejected || !is_for_all));
-        let rejections = lane.history.rejections;
-        let failing_for = now.since(lane.history.failing_since);
+        queue.history.rejections += u32::from(has_arrived && (is_rejected || !is_for_all));
+        let rejections = queue.history.rejections;
+        let failing_for = now.since(queue.history.failing_since);
         match self.give_up {
             None => false,
             Some(GiveUp::Time(limit)) => failing_for >= limit,
@@ -496,7 +498,7 @@ impl Schedule {
         let retries = std::mem::take(&mut self.retries);
         for (due, aggregate) in retries {
             let is_from_outage =
-                self.lanes[&aggregate].history.published_before_failures + 1 == self.published;
+                self.queues[&aggregate].history.published_before_failures + 1 == self.published;
             self.retries.insert((if is_from_outage { now } else { due }, aggregate));
         }
     }
@@ -504,15 +506,15 @@ impl Schedule {
     /// Reports that the table no longer contains these events. Returns whether further events can
     /// be read now.
     pub fn on_removed(&mut self, removals: &[Removal]) -> bool {
-        let busy = self.lanes.len();
+        let busy = self.queues.len();
         for Removal { event, .. } in removals {
-            let Some(lane) = self.lanes.get_mut(&event.aggregate) else { continue };
-            lane.unremoved -= 1;
-            if lane.unremoved == 0 && lane.events.is_empty() {
-                self.lanes.remove(&event.aggregate);
+            let Some(queue) = self.queues.get_mut(&event.aggregate) else { continue };
+            queue.unremoved -= 1;
+            if queue.unremoved == 0 && queue.events.is_empty() {
+                self.queues.remove(&event.aggregate);
             }
         }
-        self.lanes.len() < busy
+        self.queues.len() < busy
     }
 }
 

@@ -31,7 +31,7 @@ pub enum BreakerState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Permit {
     /// The number of the state in which the call began.
-    era: u64,
+    generation: u64,
 }
 
 /// The breaker of one callee.
@@ -40,7 +40,7 @@ pub(crate) struct Breaker {
     policy: BreakerPolicy,
     state: BreakerState,
     /// Changes with the state.
-    era: u64,
+    generation: u64,
     /// How often it opened since it was last closed.
     openings: u32,
     /// Of the current round, while half open.
@@ -55,7 +55,7 @@ impl Breaker {
             window: Window::new(policy.window_ms),
             policy,
             state: BreakerState::Closed,
-            era: 0,
+            generation: 0,
             openings: 0,
             round: CallCounts::default(),
             in_flight: 0,
@@ -114,19 +114,19 @@ impl Breaker {
             self.enter(BreakerState::HalfOpen { calls_max: 1 });
         }
         self.in_flight += u32::from(self.state != BreakerState::Closed);
-        Ok(Permit { era: self.era })
+        Ok(Permit { generation: self.generation })
     }
 
     /// Ends a call. `has_failed` is `None` if its result says nothing about the callee.
     pub(crate) fn on_end(
         &mut self,
         now: Time,
-        pass: Permit,
+        permit: Permit,
         has_failed: Option<bool>,
         rng: &mut Rng,
     ) {
         // A call that began in an earlier state says nothing about this one.
-        if pass.era != self.era {
+        if permit.generation != self.generation {
             return;
         }
 
@@ -175,7 +175,7 @@ impl Breaker {
 
     fn enter(&mut self, state: BreakerState) {
         self.state = state;
-        self.era += 1;
+        self.generation += 1;
         self.round = CallCounts::default();
         self.in_flight = 0;
     }
@@ -207,8 +207,8 @@ mod tests {
             let mut allowed = 0;
             for number in 0..count {
                 let now = Time::from_millis(self.now_ms);
-                if let Ok(pass) = self.breaker.admit(now) {
-                    self.breaker.on_end(now, pass, Some(has_failed(number)), &mut self.rng);
+                if let Ok(permit) = self.breaker.admit(now) {
+                    self.breaker.on_end(now, permit, Some(has_failed(number)), &mut self.rng);
                     allowed += 1;
                 }
             }

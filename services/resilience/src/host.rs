@@ -114,7 +114,7 @@ impl Host {
             return Err(Refusal::BreakerOpen { retry_after });
         }
 
-        let pass = HostPermit {
+        let permit = HostPermit {
             is_upload,
             blame,
             host: self.breaker.as_mut().and_then(|breaker| breaker.admit(now).ok()),
@@ -132,7 +132,7 @@ impl Host {
         if let Some(limit) = &mut self.limit {
             limit.on_start(self.in_flight);
         }
-        Ok(pass)
+        Ok(permit)
     }
 
     /// Ends a call that began at `started`. `is_repeated` if the same request has failed here
@@ -141,13 +141,13 @@ impl Host {
         &mut self,
         now: Time,
         started: Time,
-        pass: HostPermit,
+        permit: HostPermit,
         outcome: Outcome,
         is_repeated: bool,
         rng: &mut Rng,
     ) {
         self.in_flight -= 1;
-        self.uploads -= u32::from(pass.is_upload);
+        self.uploads -= u32::from(permit.is_upload);
         self.silence.on_end(now, started, outcome);
 
         let has_failed = match outcome {
@@ -159,17 +159,17 @@ impl Host {
             // A host that sheds some load still does the rest. The limit deals with that.
             Outcome::Rejected | Outcome::Canceled => None,
         };
-        let has_failed = self.without_repetitions(now, pass, outcome, has_failed, rng);
+        let has_failed = self.without_repetitions(now, permit, outcome, has_failed, rng);
 
         let is_target_blocked = self
             .targets
             .as_ref()
-            .zip(pass.target)
+            .zip(permit.target)
             .is_some_and(|(targets, permit)| targets.is_blocked(permit));
         let is_rejected_alone = self
             .targets
             .as_mut()
-            .zip(pass.target)
+            .zip(permit.target)
             .is_some_and(|(targets, permit)| targets.is_rejected_alone(now, permit, outcome));
 
         // Early errors are no sign of speed.
@@ -184,9 +184,9 @@ impl Host {
             Outcome::Succeeded => Some(false),
         };
 
-        let evidence = pass
+        let evidence = permit
             .operation
-            .map(|pass| self.operations.on_end(now, pass, has_failed, is_overloaded, rng));
+            .map(|permit| self.operations.on_end(now, permit, has_failed, is_overloaded, rng));
         let HealthSignal { is_vote, is_overloaded_alone } =
             evidence.unwrap_or(HealthSignal { is_vote: true, is_overloaded_alone: false });
 
@@ -198,11 +198,12 @@ impl Host {
         }
 
         // A failure that is blamed on the operation does not count against the host.
-        let is_vote = is_vote && (pass.blame != Blame::Operation || outcome == Outcome::Succeeded);
-        if let (Some(breaker), Some(pass)) = (&mut self.breaker, pass.host) {
+        let is_vote =
+            is_vote && (permit.blame != Blame::Operation || outcome == Outcome::Succeeded);
+        if let (Some(breaker), Some(permit)) = (&mut self.breaker, permit.host) {
             // Whether a host can be reached does not depend on the operation.
             let counts = is_vote || outcome == Outcome::Unreached;
-            breaker.on_end(now, pass, has_failed.filter(|_| counts), rng);
+            breaker.on_end(now, permit, has_failed.filter(|_| counts), rng);
         }
     }
 
@@ -211,16 +212,16 @@ impl Host {
     fn without_repetitions(
         &mut self,
         now: Time,
-        pass: HostPermit,
+        permit: HostPermit,
         outcome: Outcome,
         has_failed: Option<bool>,
         rng: &mut Rng,
     ) -> Option<bool> {
-        let operation = pass.operation.map(|permit| permit.operation);
+        let operation = permit.operation.map(|permit| permit.operation);
         if let Some((operation, has_failed)) = operation.zip(has_failed) {
             self.operations.on_result(now, operation, has_failed);
         }
-        let Some((targets, permit)) = self.targets.as_mut().zip(pass.target) else {
+        let Some((targets, permit)) = self.targets.as_mut().zip(permit.target) else {
             return has_failed;
         };
 

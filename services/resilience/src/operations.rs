@@ -31,7 +31,7 @@ pub struct Operation(pub u64);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OperationPermit {
     pub(crate) operation: Operation,
-    passes: [Option<Permit>; 2],
+    permits: [Option<Permit>; 2],
 }
 
 /// What the end of a call says about the host.
@@ -152,18 +152,18 @@ impl Operations {
     }
 
     pub(crate) fn admit(&mut self, now: Time, operation: Operation) -> OperationPermit {
-        let passes = self.of(operation).map(|cell| {
+        let permits = self.of(operation).map(|cell| {
             cell.in_flight += 1;
             cell.breaker.as_mut()?.admit(now).ok()
         });
-        OperationPermit { operation, passes }
+        OperationPermit { operation, permits }
     }
 
     /// Ends a call. `has_failed` and `is_overloaded` are `None` if it says nothing about that.
     pub(crate) fn on_end(
         &mut self,
         now: Time,
-        OperationPermit { operation, passes }: OperationPermit,
+        OperationPermit { operation, permits }: OperationPermit,
         has_failed: Option<bool>,
         is_overloaded: Option<bool>,
         rng: &mut Rng,
@@ -171,7 +171,7 @@ impl Operations {
         let votes_max = self.votes_max();
         let mut is_vote = false;
         let mut is_strained = true;
-        for (cell, pass) in self.of(operation).into_iter().zip(passes) {
+        for (cell, permit) in self.of(operation).into_iter().zip(permits) {
             cell.in_flight -= 1;
             if let Some(is_overloaded) = is_overloaded {
                 cell.load.add(now, is_overloaded);
@@ -179,7 +179,9 @@ impl Operations {
             is_strained &=
                 is_overloaded == Some(true) && cell.load.sum(now).fails(OVERLOADED_PERCENT);
             if let Some(breaker) = &mut cell.breaker {
-                pass.into_iter().for_each(|pass| breaker.on_end(now, pass, has_failed, rng));
+                if let Some(permit) = permit {
+                    breaker.on_end(now, permit, has_failed, rng);
+                }
                 is_vote |= breaker.recent(now).calls <= votes_max;
             }
         }

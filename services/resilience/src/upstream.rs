@@ -27,7 +27,7 @@ use std::time::Duration;
 pub struct Attempt {
     host_id: u64,
     started: Time,
-    pass: HostPermit,
+    permit: HostPermit,
     is_repeated: bool,
     /// Where to send the request.
     pub host: Arc<str>,
@@ -230,12 +230,12 @@ impl Upstream {
                 continue;
             }
             match host.admit(now, request) {
-                Ok(pass) => {
+                Ok(permit) => {
                     self.counts.attempts += 1;
                     return Some(Ok(Attempt {
                         host_id: host.id,
                         started: now,
-                        pass,
+                        permit,
                         is_repeated: previous == Some(&host.name),
                         host: host.name.clone(),
                         timeout: left.min(Duration::from_millis(self.policy.attempt_timeout_ms)),
@@ -312,7 +312,7 @@ impl Upstream {
             host.on_end(
                 now,
                 attempt.started,
-                attempt.pass,
+                attempt.permit,
                 outcome,
                 attempt.is_repeated,
                 &mut self.rng,

@@ -75,7 +75,7 @@ pub struct Coordinator {
     retention: BTreeMap<Duration, i64>,
     last_call: u64,
     rng: Rng,
-    focus: CurrentSaga,
+    current: CurrentSaga,
 }
 
 impl Coordinator {
@@ -97,13 +97,13 @@ impl Coordinator {
             retention: BTreeMap::new(),
             last_call: 0,
             rng: Rng::new(seed),
-            focus: CurrentSaga::default(),
+            current: CurrentSaga::default(),
         }
     }
 
     /// Sets the recorder that saves the id of the current saga, in case this node crashes.
     pub(crate) fn set_recorder(&mut self, recorder: Arc<dyn SagaRecorder>) {
-        self.focus = CurrentSaga::new(recorder);
+        self.current = CurrentSaga::new(recorder);
     }
 
     /// Names the store of the records. A saga that ran in another one is parked before any call.
@@ -210,7 +210,7 @@ impl Coordinator {
         }
         self.wake(now, out);
         self.commit(out);
-        self.focus.clear();
+        self.current.clear();
     }
 
     fn driver(&self, now: Time) -> Driver {
@@ -284,7 +284,7 @@ impl Coordinator {
         revision: i64,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
-        self.focus.set(&saga.id);
+        self.current.set(&saga.id);
         let missing = if saga.has_ended() { Refusal::Ended } else { Refusal::UnknownDefinition };
         let definition = self.definitions.of(&saga).ok_or(missing)?;
 
@@ -387,7 +387,7 @@ impl Coordinator {
         if saga.has_ended() || self.sagas.contains_key(&saga.id) {
             return;
         }
-        self.focus.set(&saga.id);
+        self.current.set(&saga.id);
         let is_lost = saga.waiting.is_none();
         let live = self.take(now, saga, revision, definition, is_lost);
         if self.memory.admit(&live, &self.sagas, false).is_ok() {
@@ -404,7 +404,7 @@ impl Coordinator {
         out: &mut Vec<Effect>,
     ) {
         let Some(live) = self.sagas.get_mut(id) else { return };
-        self.focus.on(&live.saga);
+        self.current.set_if_taken_over(&live.saga);
         if live.phase != Phase::Calling(call) {
             // The response may belong to a parallel step. It is kept until the turn of that step.
             return live.siblings.on_response(call, response);
@@ -446,7 +446,7 @@ impl Coordinator {
     /// A call had no outcome. It is repeated after a pause.
     fn on_unknown(&mut self, now: Time, id: &str, unknown: &Unknown, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
-        self.focus.on(&live.saga);
+        self.current.set_if_taken_over(&live.saga);
         let is_changed = live.on_failure(unknown, now);
         if live.give_up(&unknown.why, now) {
             return self.save(now, id, out);
@@ -568,7 +568,7 @@ impl Coordinator {
         let Some(live) = self.sagas.get_mut(id).filter(|live| live.phase == Phase::Loading) else {
             return;
         };
-        self.focus.on(&live.saga);
+        self.current.set_if_taken_over(&live.saga);
 
         let is_own = |saga: &Saga| live.is_saved_as(saga, self.epoch);
         match found {
@@ -607,7 +607,7 @@ impl Coordinator {
     /// Makes the next call, or waits until it is time for it.
     fn proceed(&mut self, now: Time, id: &str, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
-        self.focus.on(&live.saga);
+        self.current.set_if_taken_over(&live.saga);
 
         if live.saga.paused {
             return self.release(id, out);
@@ -662,7 +662,7 @@ impl Coordinator {
 
     fn call(&mut self, now: Time, id: &str, number: u64, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
-        self.focus.on(&live.saga);
+        self.current.set_if_taken_over(&live.saga);
         live.phase = Phase::Calling(number);
         match live.call(number) {
             Ok(call) => out.push(Effect::Call(call)),
@@ -725,7 +725,7 @@ impl Coordinator {
 
     fn commit(&mut self, out: &mut Vec<Effect>) {
         out.extend(
-            self.saves.begin(&self.sagas, &self.retention, &mut self.focus).map(Effect::Commit),
+            self.saves.begin(&self.sagas, &self.retention, &mut self.current).map(Effect::Commit),
         );
     }
 

@@ -243,10 +243,10 @@ enum Definitions {
 
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
-        block_on(self.go())
+        block_on(self.dispatch())
     }
 
-    async fn go(&self) -> Result<(), Failure> {
+    async fn dispatch(&self) -> Result<(), Failure> {
         let api = &Sagas::connect(&self.connection).await?;
         match &self.command {
             Command::Definition(Definitions::Apply { file }) => self.define(api, file).await,

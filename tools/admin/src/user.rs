@@ -231,7 +231,7 @@ impl Create {
                 ..Default::default()
             })
             .await?;
-        if let Err(failure) = self.equip(client, &name).await {
+        if let Err(failure) = self.set_homes_and_roles(client, &name).await {
             let undone = client.user_delete(pb::AuthUserDeleteRequest { name: name.clone() }).await;
             let state = if undone.is_ok() {
                 "was not added"
@@ -244,7 +244,7 @@ impl Create {
     }
 
     /// The homes come first: without them, the roles would count in the shared keyspaces.
-    async fn equip(&self, client: &Client, name: &str) -> Result<(), Failure> {
+    async fn set_homes_and_roles(&self, client: &Client, name: &str) -> Result<(), Failure> {
         let grant = |role: &str| {
             client.user_grant_role(pb::AuthUserGrantRoleRequest {
                 user: name.into(),

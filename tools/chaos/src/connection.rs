@@ -32,7 +32,7 @@ enum Ended {
 ///
 /// # Errors
 /// If there is no connection to the upstream.
-pub(crate) async fn carry(
+pub(crate) async fn forward(
     mut client: TcpStream,
     upstream: &str,
     toxics: Toxics,

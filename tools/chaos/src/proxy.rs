@@ -1,6 +1,6 @@
 //! A proxy: it listens, and passes connections on to its upstream.
 
-use crate::connection::carry;
+use crate::connection::forward;
 use crate::toxic::{Toxic, Window};
 use quorate_tls::Listener;
 use quorate_types::Rng;
@@ -194,7 +194,7 @@ async fn accept(
         let upstream = upstream.clone();
         let toxics = toxics.clone();
         connections.spawn(async move {
-            if let Err(error) = carry(client, &upstream, toxics, rngs).await {
+            if let Err(error) = forward(client, &upstream, toxics, rngs).await {
                 tracing::warn!(proxy = name, upstream, %error, "cannot connect to the upstream");
             }
             drop(permit);

@@ -163,7 +163,7 @@ pub struct RouteConfig {
     #[serde(default)]
     pub coalesce: bool,
     /// Percentage of clients allowed on this route. Others get status 503.
-    #[serde(default = "everybody")]
+    #[serde(default = "percent_default")]
     pub admit_percent: u8,
     /// What the upstream gets instead of the client's headers.
     #[serde(default)]
@@ -222,7 +222,7 @@ impl Default for IdempotencyConfig {
     }
 }
 
-fn everybody() -> u8 {
+fn percent_default() -> u8 {
     100
 }
 

@@ -168,7 +168,7 @@ pub(crate) struct Origin {
 impl Origin {
     /// Adds the forwarding headers for the upstream. `present` are the claims of a proxy before the
     /// gateway, which stay, and `earlier` the addresses that this proxy has named.
-    fn introduce(
+    fn add_forwarding_headers(
         &self,
         host: &[u8],
         present: Present,
@@ -335,7 +335,7 @@ pub(crate) fn forward<B>(request: &mut Request<B>, present: Present, client: &Or
     let host = headers.get(HOST).cloned();
     let earlier: Vec<HeaderValue> = headers.get_all(FORWARDED_FOR).iter().cloned().collect();
     let earlier: Vec<&[u8]> = earlier.iter().map(HeaderValue::as_bytes).collect();
-    client.introduce(
+    client.add_forwarding_headers(
         host.as_ref().map_or(b"", HeaderValue::as_bytes),
         present,
         &earlier,

@@ -30,8 +30,8 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
                         let upstream = upstream.clone();
                         let path = path.clone();
                         checks.spawn(async move {
-                            let is_well = is_well(&upstream, &host.host, &path).await;
-                            (name, upstream, host.host, is_well)
+                            let is_healthy = is_healthy(&upstream, &host.host, &path).await;
+                            (name, upstream, host.host, is_healthy)
                         });
                     }
                     // The path may have been removed from the configuration.
@@ -43,12 +43,12 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
             }
         }
 
-        while let Some(Ok((name, upstream, host, is_well))) = checks.join_next().await {
+        while let Some(Ok((name, upstream, host, is_healthy))) = checks.join_next().await {
             let suspect = (name, host);
-            let is_down = !is_well && suspects.contains(&suspect);
+            let is_down = !is_healthy && suspects.contains(&suspect);
             let name = &suspect.0;
             let host = &suspect.1;
-            if (is_well || is_down) && upstream.caller.upstream().set_down(host, is_down) {
+            if (is_healthy || is_down) && upstream.caller.upstream().set_down(host, is_down) {
                 let text = if is_down {
                     "a host fails its health check"
                 } else {
@@ -57,7 +57,7 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
                 tracing::info!(upstream = name, %host, "{text}");
             }
 
-            if is_well {
+            if is_healthy {
                 suspects.remove(&suspect);
             } else {
                 suspects.insert(suspect);
@@ -70,7 +70,7 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
     }
 }
 
-async fn is_well(upstream: &Upstream, host: &str, path: &str) -> bool {
+async fn is_healthy(upstream: &Upstream, host: &str, path: &str) -> bool {
     let request = Request::get(path).header(header::HOST, host).body(Body::Whole(None));
     let Ok(request) = request else { return false };
     let response = timeout(TIMEOUT, upstream.request(host, request)).await;

@@ -13,10 +13,9 @@ use super::wire::{self, Failure};
 /// How long to wait after a failed connection attempt.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 
-pub(super) struct Lane {
+pub(super) struct Connection {
     targets: Vec<Target>,
-    /// The next target.
-    turn: Cell<usize>,
+    next_target: Cell<usize>,
     /// Incremented with each connection, so that a failure does not count against the next
     /// connection.
     generation: Cell<u64>,
@@ -24,12 +23,12 @@ pub(super) struct Lane {
     connecting: Mutex<()>,
 }
 
-impl Lane {
-    /// A lane that starts with target number `first`, modulo their number.
+impl Connection {
+    /// Its first target is number `first`, modulo the number of targets.
     pub(super) fn new(targets: Vec<Target>, first: usize) -> Self {
-        Lane {
+        Connection {
             targets,
-            turn: Cell::new(first),
+            next_target: Cell::new(first),
             generation: Cell::new(0),
             sender: RefCell::new(None),
             connecting: Mutex::new(()),
@@ -38,7 +37,7 @@ impl Lane {
 
     /// The target of the next connection.
     pub(super) fn target(&self) -> &Target {
-        &self.targets[self.turn.get() % self.targets.len()]
+        &self.targets[self.next_target.get() % self.targets.len()]
     }
 
     /// Connects once.
@@ -55,9 +54,9 @@ impl Lane {
         if let Some(sender) = self.sender.borrow().clone() {
             return Ok((sender, self.generation.get()));
         }
-        let _alone = self.connecting.lock().await;
+        let _guard = self.connecting.lock().await;
         if self.sender.borrow().is_none() && self.connect().await.is_err() {
-            self.turn.set(self.turn.get() + 1);
+            self.next_target.set(self.next_target.get() + 1);
             tokio::time::sleep(RECONNECT_PAUSE).await;
             return Err(Failure::Transport);
         }
@@ -66,9 +65,9 @@ impl Lane {
     }
 
     /// Drops the connection of this generation. The next one goes to another target.
-    pub(super) fn give_up(&self, generation: u64) {
+    pub(super) fn disconnect(&self, generation: u64) {
         if self.generation.get() == generation && self.sender.borrow_mut().take().is_some() {
-            self.turn.set(self.turn.get() + 1);
+            self.next_target.set(self.next_target.get() + 1);
         }
     }
 }

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, timeout};
 
 use super::BenchError;
-use super::connection::Lane;
+use super::connection::Connection;
 use super::run::{FAILURE_PAUSE, Run, call, settle};
 use super::tally::Tally;
 use super::wire::{Failure, Stream};
@@ -28,16 +28,17 @@ const QUIET: Duration = Duration::from_millis(200);
 /// Runs writers and watchers, and counts deliveries.
 pub(super) async fn run(
     run: &Arc<Run>,
-    lanes: &[Rc<Lane>],
+    connections: &[Rc<Connection>],
     watchers: usize,
     puts_per_second: Option<u32>,
 ) -> Result<Tally, BenchError> {
     let tally = Rc::new(RefCell::new(Tally::new()));
     let mut streams = JoinSet::new();
-    for (number, lane) in lanes.iter().enumerate() {
-        let share = watchers / lanes.len() + usize::from(number < watchers % lanes.len());
+    for (number, connection) in connections.iter().enumerate() {
+        let share =
+            watchers / connections.len() + usize::from(number < watchers % connections.len());
         if share > 0 {
-            let stream = open(run, lane, share)
+            let stream = open(run, connection, share)
                 .await
                 .map_err(|kind| BenchError::SetUp { reason: kind.name() })?;
             streams.spawn_local(count_deliveries(Arc::clone(run), stream, Rc::clone(&tally)));
@@ -49,8 +50,8 @@ pub(super) async fn run(
 }
 
 /// Opens a stream with this number of watchers, and waits until all are confirmed.
-async fn open(run: &Run, lane: &Lane, watchers: usize) -> Result<Stream, Failure> {
-    let (mut sender, _) = lane.sender().await?;
+async fn open(run: &Run, connection: &Connection, watchers: usize) -> Result<Stream, Failure> {
+    let (mut sender, _) = connection.sender().await?;
     let mut stream = Stream::open(&mut sender, &run.methods.watch).await?;
     let Keys { key, range_end } = Keys::prefix(run.options.prefix.clone());
     let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };
@@ -94,7 +95,7 @@ async fn count_deliveries(run: Arc<Run>, mut stream: Stream, tally: Rc<RefCell<T
 }
 
 async fn write(run: &Arc<Run>, puts_per_second: Option<u32>, tally: &Rc<RefCell<Tally>>) {
-    let lane = Rc::new(Lane::new(run.targets.clone(), 0));
+    let connection = Rc::new(Connection::new(run.targets.clone(), 0));
     let pace = puts_per_second.map(|rate| {
         let mut interval = tokio::time::interval(Duration::from_secs(1) / rate.max(1));
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -105,7 +106,7 @@ async fn write(run: &Arc<Run>, puts_per_second: Option<u32>, tally: &Rc<RefCell<
     for _ in 0..run.options.in_flight {
         let writer = put_in_turn(
             Arc::clone(run),
-            Rc::clone(&lane),
+            Rc::clone(&connection),
             pace.clone(),
             Rc::clone(tally),
             seeds.fork(),
@@ -117,7 +118,7 @@ async fn write(run: &Arc<Run>, puts_per_second: Option<u32>, tally: &Rc<RefCell<
 
 async fn put_in_turn(
     run: Arc<Run>,
-    lane: Rc<Lane>,
+    connection: Rc<Connection>,
     pace: Option<Rc<Mutex<Interval>>>,
     tally: Rc<RefCell<Tally>>,
     mut rng: Rng,
@@ -129,7 +130,7 @@ async fn put_in_turn(
         let begun = Instant::now();
         let stamp = begun.saturating_duration_since(run.epoch).as_nanos() as u64;
         let body = run.generator.stamped_put(number, &mut rng, stamp);
-        if let Err(kind) = call(&run, &lane, &run.methods.put, body).await {
+        if let Err(kind) = call(&run, &connection, &run.methods.put, body).await {
             settle(&run, &tally, begun, Instant::now(), Err(kind));
             tokio::time::sleep(FAILURE_PAUSE).await;
         }

@@ -10,7 +10,7 @@ use quorate_os::Process;
 use quorate_types::Rng;
 use tokio::task::{JoinSet, LocalSet};
 
-use super::connection::Lane;
+use super::connection::Connection;
 use super::report::{Latency, Report, ServerUse};
 use super::run::{FAILURE_PAUSE, Run, call, settle};
 use super::tally::Tally;
@@ -118,20 +118,21 @@ fn thread_main(run: &Arc<Run>, number: usize) -> Result<Tally, BenchError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let local = LocalSet::new();
     let set_up = runtime.map(|runtime| {
-        let lanes = local.block_on(&runtime, prepare(run, number));
-        (runtime, lanes)
+        let connections = local.block_on(&runtime, prepare(run, number));
+        (runtime, connections)
     });
     // Even a thread that failed must reach the barrier, because the others wait for all.
     run.line_up();
-    let (runtime, lanes) = set_up?;
-    let (lanes, leases) = lanes?;
+    let (runtime, connections) = set_up?;
+    let (connections, leases) = connections?;
     local.block_on(&runtime, async {
         match run.options.workload {
             Workload::Watch { watchers, puts_per_second } => {
-                fanout::run(run, &lanes, watchers / run.options.threads, puts_per_second).await
+                fanout::run(run, &connections, watchers / run.options.threads, puts_per_second)
+                    .await
             }
-            Workload::Lease { .. } => Ok(renew::run(run, &lanes, leases).await),
-            _ => Ok(calls(run, &lanes).await),
+            Workload::Lease { .. } => Ok(renew::run(run, &connections, leases).await),
+            _ => Ok(calls(run, &connections).await),
         }
     })
 }
@@ -140,37 +141,41 @@ fn thread_main(run: &Arc<Run>, number: usize) -> Result<Tally, BenchError> {
 async fn prepare(
     run: &Arc<Run>,
     thread: usize,
-) -> Result<(Vec<Rc<Lane>>, Vec<Vec<i64>>), BenchError> {
-    let lanes = connect(run, thread).await?;
+) -> Result<(Vec<Rc<Connection>>, Vec<Vec<i64>>), BenchError> {
+    let connections = connect(run, thread).await?;
     let leases = match run.options.workload {
         Workload::Lease { leases } => {
-            renew::grant(run, &lanes, leases / run.options.threads).await?
+            renew::grant(run, &connections, leases / run.options.threads).await?
         }
         _ => Vec::new(),
     };
-    Ok((lanes, leases))
+    Ok((connections, leases))
 }
 
-async fn connect(run: &Arc<Run>, thread: usize) -> Result<Vec<Rc<Lane>>, BenchError> {
-    let mut lanes = Vec::new();
+async fn connect(run: &Arc<Run>, thread: usize) -> Result<Vec<Rc<Connection>>, BenchError> {
+    let mut connections = Vec::new();
     for number in (thread..run.options.connections).step_by(run.options.threads) {
-        let lane = Lane::new(run.targets.to_vec(), number);
-        let address = lane.target().address.clone();
-        lane.connect().await.map_err(|source| BenchError::Unreachable { address, source })?;
-        lanes.push(Rc::new(lane));
+        let connection = Connection::new(run.targets.to_vec(), number);
+        let address = connection.target().address.clone();
+        connection.connect().await.map_err(|source| BenchError::Unreachable { address, source })?;
+        connections.push(Rc::new(connection));
     }
-    Ok(lanes)
+    Ok(connections)
 }
 
 /// Keeps calls in flight on every connection until the run ends.
-async fn calls(run: &Arc<Run>, lanes: &[Rc<Lane>]) -> Tally {
+async fn calls(run: &Arc<Run>, connections: &[Rc<Connection>]) -> Tally {
     let tally = Rc::new(RefCell::new(Tally::new()));
     let mut seeds = Rng::new(run.options.seed);
     let mut callers = JoinSet::new();
-    for lane in lanes {
+    for connection in connections {
         for _ in 0..run.options.in_flight {
-            let caller =
-                call_in_turn(Arc::clone(run), Rc::clone(lane), Rc::clone(&tally), seeds.fork());
+            let caller = call_in_turn(
+                Arc::clone(run),
+                Rc::clone(connection),
+                Rc::clone(&tally),
+                seeds.fork(),
+            );
             callers.spawn_local(caller);
         }
     }
@@ -179,12 +184,17 @@ async fn calls(run: &Arc<Run>, lanes: &[Rc<Lane>]) -> Tally {
 }
 
 /// Makes one call after the other.
-async fn call_in_turn(run: Arc<Run>, lane: Rc<Lane>, tally: Rc<RefCell<Tally>>, mut rng: Rng) {
+async fn call_in_turn(
+    run: Arc<Run>,
+    connection: Rc<Connection>,
+    tally: Rc<RefCell<Tally>>,
+    mut rng: Rng,
+) {
     let mut now = Instant::now();
     while let Some(number) = run.take(now) {
         let begun = now;
         let (kind, body) = run.generator.call(number, &mut rng);
-        let outcome = call(&run, &lane, run.method(kind), body).await;
+        let outcome = call(&run, &connection, run.method(kind), body).await;
         let outcome = outcome.and_then(|response| request::judge(kind, response));
         now = Instant::now();
         settle(&run, &tally, begun, now, outcome);

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::BenchError;
-use super::connection::Lane;
+use super::connection::Connection;
 use super::run::{FAILURE_PAUSE, Run, call, settle};
 use super::tally::Tally;
 use super::wire::{self, Failure, Stream};
@@ -27,19 +27,19 @@ const SHARED_LEASE_TTL_S: i64 = 3600;
 /// grants one itself.
 pub(super) async fn grant(
     run: &Arc<Run>,
-    lanes: &[Rc<Lane>],
+    connections: &[Rc<Connection>],
     leases: usize,
 ) -> Result<Vec<Vec<i64>>, BenchError> {
-    let callers = lanes.len() * run.options.in_flight;
+    let callers = connections.len() * run.options.in_flight;
     let mut granting = JoinSet::new();
     for number in 0..callers {
         let run = Arc::clone(run);
-        let lane = Rc::clone(&lanes[number % lanes.len()]);
+        let connection = Rc::clone(&connections[number % connections.len()]);
         let share = leases / callers + usize::from(number < leases % callers);
         granting.spawn_local(async move {
             let mut granted = Vec::with_capacity(share);
             for _ in 0..share {
-                granted.push(grant_one(&run, &lane, SHARED_LEASE_TTL_S).await?);
+                granted.push(grant_one(&run, &connection, SHARED_LEASE_TTL_S).await?);
             }
             Ok(granted)
         });
@@ -49,12 +49,16 @@ pub(super) async fn grant(
 }
 
 /// Renews the leases of each caller until the run ends.
-pub(super) async fn run(run: &Arc<Run>, lanes: &[Rc<Lane>], leases: Vec<Vec<i64>>) -> Tally {
+pub(super) async fn run(
+    run: &Arc<Run>,
+    connections: &[Rc<Connection>],
+    leases: Vec<Vec<i64>>,
+) -> Tally {
     let tally = Rc::new(RefCell::new(Tally::new()));
     let mut holders = JoinSet::new();
     for (number, leases) in leases.into_iter().enumerate() {
-        let lane = Rc::clone(&lanes[number % lanes.len()]);
-        holders.spawn_local(renew_in_turn(Arc::clone(run), lane, Rc::clone(&tally), leases));
+        let connection = Rc::clone(&connections[number % connections.len()]);
+        holders.spawn_local(renew_in_turn(Arc::clone(run), connection, Rc::clone(&tally), leases));
     }
     holders.join_all().await;
     tally.replace(Tally::new())
@@ -62,7 +66,7 @@ pub(super) async fn run(run: &Arc<Run>, lanes: &[Rc<Lane>], leases: Vec<Vec<i64>
 
 async fn renew_in_turn(
     run: Arc<Run>,
-    lane: Rc<Lane>,
+    connection: Rc<Connection>,
     tally: Rc<RefCell<Tally>>,
     mut leases: Vec<i64>,
 ) {
@@ -71,7 +75,7 @@ async fn renew_in_turn(
     while run.take(Instant::now()).is_some() {
         let open = match &mut stream {
             Some(open) => open,
-            None => match hold(&run, &lane, &mut leases).await {
+            None => match hold(&run, &connection, &mut leases).await {
                 Ok(opened) => stream.insert(opened),
                 Err(kind) => {
                     settle(&run, &tally, Instant::now(), Instant::now(), Err(kind));
@@ -96,17 +100,21 @@ async fn renew_in_turn(
 }
 
 /// Opens a stream for renewals, and grants a lease if there is none.
-async fn hold(run: &Run, lane: &Lane, leases: &mut Vec<i64>) -> Result<Stream, Failure> {
+async fn hold(
+    run: &Run,
+    connection: &Connection,
+    leases: &mut Vec<i64>,
+) -> Result<Stream, Failure> {
     if leases.is_empty() {
-        leases.push(grant_one(run, lane, LEASE_TTL_S).await?);
+        leases.push(grant_one(run, connection, LEASE_TTL_S).await?);
     }
-    let (mut sender, _) = lane.sender().await?;
+    let (mut sender, _) = connection.sender().await?;
     Stream::open(&mut sender, &run.methods.keep_alive).await
 }
 
-async fn grant_one(run: &Run, lane: &Lane, ttl_s: i64) -> Result<i64, Failure> {
+async fn grant_one(run: &Run, connection: &Connection, ttl_s: i64) -> Result<i64, Failure> {
     let grant = wire::frame(&pb::LeaseGrantRequest { ttl: ttl_s, id: 0 });
-    let response = call(run, lane, &run.methods.grant, grant).await?;
+    let response = call(run, connection, &run.methods.grant, grant).await?;
     Ok(wire::decode::<pb::LeaseGrantResponse>(response)?.id)
 }
 

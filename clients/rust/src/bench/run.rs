@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Request};
 use tokio::time::timeout;
 
-use super::connection::Lane;
+use super::connection::Connection;
 use super::request::{Kind, RequestGenerator};
 use super::tally::{Gap, Tally};
 use super::target::Target;
@@ -139,15 +139,15 @@ impl Run {
 /// Makes a call. If it fails, its connection is dropped.
 pub(super) async fn call(
     run: &Run,
-    lane: &Lane,
+    connection: &Connection,
     method: &Request<()>,
     body: Bytes,
 ) -> Result<Bytes, Failure> {
-    let (mut sender, generation) = lane.sender().await?;
+    let (mut sender, generation) = connection.sender().await?;
     let outcome = timeout(run.options.timeout, wire::unary(&mut sender, method, body)).await;
     let outcome = outcome.unwrap_or(Err(Failure::Timeout));
     if matches!(outcome, Err(Failure::Transport | Failure::Timeout)) {
-        lane.give_up(generation);
+        connection.disconnect(generation);
     }
     outcome
 }

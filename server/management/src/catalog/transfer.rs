@@ -1,6 +1,6 @@
 //! Starts the jobs that copy or convert a keyspace.
 
-use super::{Target, check_no_heirs};
+use super::{Target, check_no_leftover_rights};
 use crate::jobs::{self, JobInfo};
 use crate::request::{invalid, refused, unavailable};
 use quorate_driver::{AuditEvent, audit_name, without_client};
@@ -207,7 +207,7 @@ pub(super) async fn copy(
     let wanted = with_settings(&like, &request.settings)?;
     wanted.check().map_err(|error| refused(&error.into()))?;
     if !request.keep_rights && declarations.get(&wanted.name).is_none() {
-        check_no_heirs(server, &wanted.name)?;
+        check_no_leftover_rights(server, &wanted.name)?;
     }
     let task = Task::Copy {
         from: source.id,

@@ -2,7 +2,7 @@
 //! of its nodes.
 
 use super::info::Info;
-use super::timeline::{self, Lane, Role, Served};
+use super::timeline::{self, Role, Served, Track};
 use quorate_driver::Handle;
 use quorate_front_end::monitor_state::Collected;
 use quorate_health::status::{
@@ -40,8 +40,8 @@ pub(crate) struct Overview {
 struct Timeline {
     from: u64,
     to: u64,
-    nodes: Vec<Lane<Role>>,
-    keyspaces: Vec<Lane<Served>>,
+    nodes: Vec<Track<Role>>,
+    keyspaces: Vec<Track<Served>>,
 }
 
 #[derive(Serialize, Debug, JsonSchema)]

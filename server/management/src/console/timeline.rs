@@ -1,4 +1,4 @@
-//! The lanes of the timeline: what each node did, and what clients got from each keyspace.
+//! The tracks of the timeline: what each node did, and what clients got from each keyspace.
 
 use super::info::Info;
 use quorate_driver::{Availability, KeyspaceSample, Sample};
@@ -16,7 +16,7 @@ const GAP_MAX_S: u64 = 2;
 /// A row with spans, oldest first.
 #[derive(Serialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct Lane<K> {
+pub(crate) struct Track<K> {
     pub name: String,
     pub spans: Vec<Span<K>>,
 }
@@ -74,21 +74,21 @@ fn spans<K: PartialEq>(seconds: impl IntoIterator<Item = (u64, K)>) -> Vec<Span<
     spans
 }
 
-pub(crate) fn nodes(info: &Info) -> Vec<Lane<Role>> {
+pub(crate) fn nodes(info: &Info) -> Vec<Track<Role>> {
     let mut silent: BTreeMap<NodeId, BTreeMap<u64, Role>> = BTreeMap::new();
     for sample in info.history.values().flatten() {
         for id in &sample.silent {
             silent.entry(*id).or_default().insert(sample.unix_s, Role::Down);
         }
     }
-    let lane = |member: &super::info::MemberInfo| {
+    let track = |member: &super::info::MemberInfo| {
         // The node's own samples are more exact than the view of other nodes.
         let mut seconds = silent.remove(&member.id).unwrap_or_default();
         let own = info.history.get(&member.id).into_iter().flatten();
         seconds.extend(own.map(|sample| (sample.unix_s, role(sample, &info.keyspaces))));
-        Lane { name: member.name.clone(), spans: spans(seconds) }
+        Track { name: member.name.clone(), spans: spans(seconds) }
     };
-    info.members.iter().map(lane).collect()
+    info.members.iter().map(track).collect()
 }
 
 /// Only the `visible` keyspaces count, which are sorted.
@@ -101,16 +101,16 @@ fn role(sample: &Sample, visible: &[String]) -> Role {
     if leads.is_empty() { Role::Follower } else { Role::Leader { leads } }
 }
 
-pub(crate) fn keyspaces(info: &Info) -> Vec<Lane<Served>> {
-    let lane = |name: &String| {
+pub(crate) fn keyspaces(info: &Info) -> Vec<Track<Served>> {
+    let track = |name: &String| {
         let mut seconds: BTreeMap<u64, Vec<&KeyspaceSample>> = BTreeMap::new();
         for (second, sample) in samples(info, name) {
             seconds.entry(second).or_default().push(sample);
         }
         let served = seconds.into_iter().map(|(second, samples)| (second, served(&samples)));
-        Lane { name: name.clone(), spans: spans(served) }
+        Track { name: name.clone(), spans: spans(served) }
     };
-    info.keyspaces.iter().map(lane).collect()
+    info.keyspaces.iter().map(track).collect()
 }
 
 /// All samples of a keyspace, of one node after the other.
@@ -162,11 +162,11 @@ mod tests {
             (2, vec![sample(1, [])]),
         ]);
         info.history.get_mut(&NodeId(1)).expect("it has samples")[1].silent = vec![NodeId(2)];
-        let lanes = nodes(&info);
-        assert_eq!(lanes[0].spans.len(), 1);
-        assert_eq!(lanes[0].spans[0].kind, Role::Leader { leads: vec!["orders".to_owned()] });
+        let tracks = nodes(&info);
+        assert_eq!(tracks[0].spans.len(), 1);
+        assert_eq!(tracks[0].spans[0].kind, Role::Leader { leads: vec!["orders".to_owned()] });
         let expect = [(1, 2, Role::Follower), (2, 3, Role::Down)];
-        assert_eq!(lanes[1].spans, expect.map(|(from, to, kind)| Span { from, to, kind }));
+        assert_eq!(tracks[1].spans, expect.map(|(from, to, kind)| Span { from, to, kind }));
     }
 
     #[test]

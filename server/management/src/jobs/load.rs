@@ -1,7 +1,7 @@
 //! Starts the jobs that restore or import, and passes them the data of their commands.
 
 use super::JobInfo;
-use crate::request::{check_no_heirs, failed, invalid, refused};
+use crate::request::{check_no_leftover_rights, failed, invalid, refused};
 use http::StatusCode;
 use quorate_driver::{AuditEvent, audit_name, without_client};
 use quorate_front_end::gate::Caller;
@@ -43,7 +43,7 @@ pub(super) async fn start(
         Keyspace::decode(&load.declaration).map_err(|_| invalid("the declaration is invalid"))?;
     wanted.check().map_err(|error| refused(&error.into()))?;
     if load.into.is_none() && !keeps_rights {
-        check_no_heirs(server, &wanted.name)?;
+        check_no_leftover_rights(server, &wanted.name)?;
     }
     let event = caller.principal.audit_event("load keyspace");
     let event = AuditEvent {

@@ -117,20 +117,20 @@ impl Action {
             Kind::Post { topic, url, target } => (topic, url, target.clone()),
         };
         let mut commands = vec![Ok(Vec::new()); messages.len()];
-        let mut lanes: BTreeMap<String, Lane> = BTreeMap::new();
+        let mut groups: BTreeMap<String, MessageGroup> = BTreeMap::new();
         for (position, message) in
             messages.iter().enumerate().filter(|(_, message)| has_type(message, types))
         {
             commands[position] =
                 Err("the service rejected an earlier message with the same key".to_owned());
             let event = event(topic, message);
-            let lane = if message.key.is_some() { &event.aggregate.id } else { &message.id };
-            lanes.entry(lane.clone()).or_default().push((position, fill_url(url, message), event));
+            let key = if message.key.is_some() { &event.aggregate.id } else { &message.id };
+            groups.entry(key.clone()).or_default().push((position, fill_url(url, message), event));
         }
-        let fails_for_all = AtomicBool::new(lanes.len() > 1);
+        let fails_for_all = AtomicBool::new(groups.len() > 1);
         let batch = Arc::new(Batch { target, policy, metrics: metrics.clone(), fails_for_all });
         let mut tasks: JoinSet<_> =
-            lanes.into_values().map(|lane| batch.clone().send(lane)).collect();
+            groups.into_values().map(|group| batch.clone().send(group)).collect();
         while let Some(sent) = tasks.join_next().await {
             for (position, command) in sent.map_err(|error| Failure::Final(error.to_string()))?? {
                 commands[position] = command;
@@ -147,21 +147,21 @@ pub(super) fn has_type(message: &Message, types: &[String]) -> bool {
 }
 
 /// Messages with the same key: the position of each one in its batch, its URL, and its content.
-type Lane = Vec<(usize, Result<String, String>, Event)>;
+type MessageGroup = Vec<(usize, Result<String, String>, Event)>;
 
-/// What the lanes of a batch share. They are sent at the same time.
+/// What the groups of a batch share. They are sent at the same time.
 struct Batch {
     target: Arc<HttpTarget>,
     policy: Policy,
     metrics: Arc<ConsumerMetrics>,
-    /// There are several lanes, and the service has accepted no message.
+    /// There are several groups, and the service has accepted no message.
     fails_for_all: AtomicBool,
 }
 
 impl Batch {
-    async fn send(self: Arc<Batch>, lane: Lane) -> Result<Vec<(usize, Command)>, Failure> {
-        let mut commands = Vec::with_capacity(lane.len());
-        for (position, url, event) in lane {
+    async fn send(self: Arc<Batch>, group: MessageGroup) -> Result<Vec<(usize, Command)>, Failure> {
+        let mut commands = Vec::with_capacity(group.len());
+        for (position, url, event) in group {
             let command = match url {
                 Ok(url) => self.deliver(&url, &event).await?,
                 Err(reason) => Err(reason),

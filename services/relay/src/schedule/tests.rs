@@ -403,7 +403,9 @@ fn blocked_aggregates_need_bounded_memory_and_are_retried_at_a_bounded_rate() {
         parked.extend(schedule.take_parked());
         schedule.add(now, unread.by_ref().take(schedule.capacity()).collect());
         unpark(schedule, &mut parked, &table, now);
-        assert!(schedule.held <= EVENTS_MAX + RETRIES_MAX && schedule.lanes.len() <= schedule.held);
+        assert!(
+            schedule.held <= EVENTS_MAX + RETRIES_MAX && schedule.queues.len() <= schedule.held
+        );
 
         let mut requests = 0;
         while let batch @ [_, ..] = &schedule.next_batch(now)[..] {

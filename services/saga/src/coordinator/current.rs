@@ -24,7 +24,7 @@ impl CurrentSaga {
         CurrentSaga { recorder: Some(recorder), id: String::new() }
     }
 
-    pub(super) fn on(&mut self, saga: &Saga) {
+    pub(super) fn set_if_taken_over(&mut self, saga: &Saga) {
         self.set(if saga.drivers.len() > 1 { &saga.id } else { "" });
     }
 

@@ -45,7 +45,7 @@ impl Saves {
         &mut self,
         sagas: &BTreeMap<String, ActiveSaga>,
         retention: &BTreeMap<Duration, i64>,
-        focus: &mut CurrentSaga,
+        current: &mut CurrentSaga,
     ) -> Option<Commit> {
         if !self.committing.is_empty() {
             return None;
@@ -71,7 +71,7 @@ impl Saves {
             let lease = lease.or_else(|| retention.values().next_back()).copied();
             let conditions = commit.conditions.len();
             let writes = commit.writes.len();
-            focus.on(&live.saga);
+            current.set_if_taken_over(&live.saga);
             len_bytes += live.write(lease, &mut commit);
 
             // A record that does not fit waits for the next commit, unless it is the first one.

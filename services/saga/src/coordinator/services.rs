@@ -7,8 +7,8 @@
 //! and its end lets the next saga call.
 //!
 //! **Problem.** A service can fail for certain sagas, and work for all others. Their retries soon
-//! outnumber the other calls, and would keep the breaker open. **Idea.** Each call has a [`Lane`],
-//! and each lane its own breaker and queue.
+//! outnumber the other calls, and would keep the breaker open. **Idea.** Each call has an
+//! [`AttemptKind`], and each kind its own breaker and queue.
 //! **Invariant.** Only first attempts open the breaker for first attempts, unless the host cannot
 //! be reached. A service that is down gets at most one call of each saga, besides the probes of the
 //! breakers.
@@ -66,7 +66,7 @@ pub(super) struct Caller<'a> {
 
 /// What the failure of a call would say about the service.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum Lane {
+enum AttemptKind {
     /// A first attempt. The service is down if most of these fail.
     First,
     /// A retry, after the URL has worked for another saga. It needs no breaker, and has its own
@@ -87,7 +87,7 @@ pub(super) struct Services {
 struct CallInFlight {
     host: String,
     url_hash: u64,
-    lane: Lane,
+    kind: AttemptKind,
     started_at: Time,
     attempt: Attempt,
 }
@@ -95,7 +95,7 @@ struct CallInFlight {
 struct Service {
     /// For first attempts and probes.
     upstream: Upstream,
-    /// For [`Lane::Retry`].
+    /// For [`AttemptKind::Retry`].
     retries: Upstream,
     /// The sagas that wait, by what they want to call. The first queue has the next turn.
     queues: VecDeque<Queue>,
@@ -108,8 +108,8 @@ struct Service {
 
 struct Queue {
     url_hash: u64,
-    /// The lane of its calls when they began to wait.
-    lane: Lane,
+    /// The kind of its calls when they began to wait.
+    kind: AttemptKind,
     waiting: VecDeque<WaitingCall>,
 }
 
@@ -150,23 +150,28 @@ impl Service {
         }
     }
 
-    fn upstream_of(&mut self, lane: Lane) -> &mut Upstream {
-        if lane == Lane::Retry { &mut self.retries } else { &mut self.upstream }
+    fn upstream_of(&mut self, kind: AttemptKind) -> &mut Upstream {
+        if kind == AttemptKind::Retry { &mut self.retries } else { &mut self.upstream }
     }
 
-    fn lane(&self, url_hash: u64, failed_at: Option<Time>) -> Lane {
-        bug!(RETRY_IS_FIRST_ATTEMPT, return Lane::First);
-        let Some(failed_at) = failed_at else { return Lane::First };
+    fn attempt_kind(&self, url_hash: u64, failed_at: Option<Time>) -> AttemptKind {
+        bug!(RETRY_IS_FIRST_ATTEMPT, return AttemptKind::First);
+        let Some(failed_at) = failed_at else { return AttemptKind::First };
         let has_worked = self.succeeded_at.get(&url_hash).is_some_and(|at| *at >= failed_at);
-        if has_worked { Lane::Retry } else { Lane::Probe }
+        if has_worked { AttemptKind::Retry } else { AttemptKind::Probe }
     }
 
     /// The error is `None` if the call has to wait for its turn.
-    fn admit(&mut self, now: Time, url_hash: u64, lane: Lane) -> Result<Attempt, Option<Unknown>> {
-        let blame = if lane == Lane::Probe { Blame::Operation } else { Blame::Host };
-        let operation = (lane != Lane::Retry).then(|| Operation(hash_of((url_hash, lane))));
+    fn admit(
+        &mut self,
+        now: Time,
+        url_hash: u64,
+        kind: AttemptKind,
+    ) -> Result<Attempt, Option<Unknown>> {
+        let blame = if kind == AttemptKind::Probe { Blame::Operation } else { Blame::Host };
+        let operation = (kind != AttemptKind::Retry).then(|| Operation(hash_of((url_hash, kind))));
         let request = Request { priority: Priority::Critical, operation, is_upload: false, blame };
-        self.upstream_of(lane).admit(now, now + DEADLINE, request, None).map_err(|refusal| {
+        self.upstream_of(kind).admit(now, now + DEADLINE, request, None).map_err(|refusal| {
             match refusal {
                 // Without a pause, others are trying whether the service works again.
                 Refusal::BreakerOpen { retry_after } if !retry_after.is_zero() => {
@@ -195,7 +200,7 @@ impl Services {
         let seed = self.seed;
         let service =
             self.by_host.entry(host.to_owned()).or_insert_with(|| Service::new(host, seed));
-        let lane = service.lane(url_hash, caller.failed_at);
+        let kind = service.attempt_kind(url_hash, caller.failed_at);
         let call = || WaitingCall {
             number: caller.number,
             saga: caller.saga.to_owned(),
@@ -205,7 +210,7 @@ impl Services {
         let queue = service
             .queues
             .iter_mut()
-            .find(|queue| queue.url_hash == url_hash && queue.lane == lane);
+            .find(|queue| queue.url_hash == url_hash && queue.kind == kind);
         // A new call must not overtake the queue.
         if let Some(queue) = queue {
             if queue.waiting.len() >= WAITING_MAX && !caller.was_queued {
@@ -215,12 +220,12 @@ impl Services {
             return Turn::Later;
         }
 
-        match service.admit(now, url_hash, lane) {
+        match service.admit(now, url_hash, kind) {
             Ok(attempt) => {
                 let in_flight = CallInFlight {
                     host: host.to_owned(),
                     url_hash,
-                    lane,
+                    kind,
                     started_at: now,
                     attempt,
                 };
@@ -231,7 +236,7 @@ impl Services {
             Err(None) => {
                 service.queues.push_back(Queue {
                     url_hash,
-                    lane,
+                    kind,
                     waiting: VecDeque::from([call()]),
                 });
                 Turn::Later
@@ -246,7 +251,7 @@ impl Services {
         number: u64,
         response: Option<&CallResult>,
     ) -> Option<String> {
-        let CallInFlight { host, url_hash, lane, started_at, attempt } =
+        let CallInFlight { host, url_hash, kind, started_at, attempt } =
             self.calls.remove(&number)?;
         let service = self.by_host.get_mut(&host)?;
         if let Some(why) = response.and_then(failure) {
@@ -261,7 +266,7 @@ impl Services {
             let succeeded_at = service.succeeded_at.entry(url_hash).or_default();
             *succeeded_at = started_at.max(*succeeded_at);
         }
-        service.upstream_of(lane).on_end(now, attempt, outcome);
+        service.upstream_of(kind).on_end(now, attempt, outcome);
         Some(host)
     }
 
@@ -283,13 +288,13 @@ impl Services {
 
             let url_hash = queue.url_hash;
             // The URL may have worked since the call began to wait.
-            let lane = service.lane(url_hash, call.failed_at);
-            let turn = match service.admit(now, url_hash, lane) {
+            let kind = service.attempt_kind(url_hash, call.failed_at);
+            let turn = match service.admit(now, url_hash, kind) {
                 Ok(attempt) => {
                     let in_flight = CallInFlight {
                         host: host.to_owned(),
                         url_hash,
-                        lane,
+                        kind,
                         started_at: now,
                         attempt,
                     };

@@ -145,9 +145,9 @@ impl Args {
         let place =
             if self.in_place { "in place".to_owned() } else { format!("into {}", wanted.name) };
         let advice = if self.in_place {
-            self.way_back(&wanted, &job, has_backup)
+            self.undo_advice(&wanted, &job, has_backup)
         } else {
-            way_in(&original, &wanted.name)
+            read_advice(&original, &wanted.name)
         };
         context.print(
             &format!("restored {keys} of {what} {place}{}\n  {advice}", report.text()),
@@ -263,7 +263,7 @@ impl Args {
     }
 
     /// How an undo is undone.
-    fn way_back(
+    fn undo_advice(
         &self,
         Keyspace { name, level, id, data, .. }: &Keyspace,
         job: &JobInfo,
@@ -352,7 +352,7 @@ impl Args {
 }
 
 /// How a user looks at a restored keyspace.
-fn way_in(original: &Keyspace, name: &str) -> String {
+fn read_advice(original: &Keyspace, name: &str) -> String {
     let select =
         original.select.map(|number| format!(", then SELECT {number}")).unwrap_or_default();
     match original.data {

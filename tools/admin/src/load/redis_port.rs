@@ -237,9 +237,9 @@ impl Cluster {
         let has_keyspace = |database: &u16| {
             self.keyspaces.iter().any(|(_, databases)| databases.contains(database))
         };
-        let homeless =
+        let without_keyspace =
             (0..DATABASES_MAX).filter(has_keys).filter(|database| !has_keyspace(database));
-        let mut problems: Vec<String> = homeless
+        let mut problems: Vec<String> = without_keyspace
             .map(|database| {
                 format!("the destination has no database {database}, and keys keep their numbers")
             })

@@ -44,7 +44,7 @@ impl Args {
                 print(member, run.first_reports.get(&member.name));
             }
         }
-        match after.members.iter().all(is_sound) {
+        match after.members.iter().all(is_intact) {
             true => Ok(()),
             false => Err(Failure::new(
                 "not all data is known to be intact: `quorate status` says what to do",
@@ -81,7 +81,7 @@ impl Run {
     }
 }
 
-fn is_sound(member: &MemberScrub) -> bool {
+fn is_intact(member: &MemberScrub) -> bool {
     member.is_done
         && !member.is_damaged
         && member.scrub.as_ref().is_some_and(|scrub| scrub.error.is_none())
@@ -104,7 +104,7 @@ async fn follow(api: &Api, run: &mut Run) -> Result<ScrubProgress, Failure> {
         });
         let reading: Vec<String> = reading.collect();
         if reading.is_empty() {
-            if progress.members.iter().all(is_sound) || read_at.elapsed() >= PATIENCE {
+            if progress.members.iter().all(is_intact) || read_at.elapsed() >= PATIENCE {
                 return Ok(progress);
             }
             continue;
