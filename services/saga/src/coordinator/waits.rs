@@ -150,10 +150,10 @@ impl ActiveSaga {
             let deadline_ms = self.deadline().map(unix_ms);
             match until_ms.into_iter().chain(deadline_ms).min() {
                 Some(at_ms) if at_ms <= unix_ms(now) && Some(at_ms) == until_ms => {
-                    drop(self.on_time(now))
+                    self.on_time(now);
                 }
                 Some(at_ms) if at_ms <= unix_ms(now) => {
-                    self.abandon("the deadline has passed", now)
+                    self.abandon("the deadline has passed", now);
                 }
                 until_ms => return Some(Waiting { until_ms }),
             }
