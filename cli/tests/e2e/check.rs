@@ -91,7 +91,6 @@ fn a_history_without_a_success_is_unknown() {
     is_unknown(&[], ":f :txn, :value [[:w 1 1] [:r 2 nil]]");
     is_unknown(&["--level", "read-committed"], ":f :txn, :value [[:append 1 1]]");
     is_unknown(&["--model", "bank"], ":f :read, :value nil");
-    is_unknown(&["--model", "register", "--streaming"], ":f :write, :value 1");
 }
 
 #[test]
@@ -115,27 +114,6 @@ fn json_says_what_the_text_says() {
     assert_eq!(linearizable["proof"], "confirmed");
     assert_eq!(linearizable["violation"]["anomaly"], "stale read");
     assert_eq!(linearizable["violation"]["operations"][1]["lines"], serde_json::json!([3, 4]));
-}
-
-#[test]
-fn streams_are_judged_while_they_are_read() {
-    let ends = |arguments: &[&str], input: &str, code: i32, expected: &str| {
-        let (found, text) =
-            code_and_text(&check(&[&["-", "--streaming"], arguments].concat(), input));
-        assert_eq!(found, code, "{arguments:?}: {text}");
-        assert!(text.contains(expected), "{arguments:?}: {text}");
-    };
-    ends(&["--model", "register"], GOOD, 0, "linearizable");
-    ends(&["--model", "register"], STALE, 1, "violated");
-    ends(&["--model", "register", "--json"], STALE, 1, "\"verdict\":\"violated\"");
-    ends(&["--model", "queue"], GOOD, 3, "--streaming supports");
-    ends(
-        &["--model", "register"],
-        &GOOD.replace(":read, :value nil", ":read, :value [7 nil]"),
-        3,
-        "pairs",
-    );
-    ends(&[], GOOD, 3, "--model");
 }
 
 #[test]

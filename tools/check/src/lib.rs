@@ -19,7 +19,6 @@
 //! | [`txn`] | transactions: anomalies and isolation levels |
 //! | [`workload`] | checks of single invariants: bank, counter, set, queue, unique ids |
 //! | [`subject`] | detects the model that fits a history |
-//! | [`stream`] | checks histories that do not fit into memory |
 //! | [`explain`] | finds, describes and draws the smallest part of a history that shows a violation; verifies proofs independently |
 //! | [`judge`] | runs all checks for a history and finds the strongest level that holds |
 //!
@@ -43,7 +42,6 @@ pub mod linear;
 pub mod model;
 pub mod order;
 mod sort;
-pub mod stream;
 pub mod subject;
 pub mod txn;
 pub mod verdict;

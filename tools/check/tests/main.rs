@@ -7,5 +7,4 @@ mod generated;
 mod linear;
 mod linear_models;
 mod order;
-mod stream;
 mod unique;

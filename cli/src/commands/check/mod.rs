@@ -1,7 +1,6 @@
 //! `quorate analyze history`: which consistency models a history satisfies.
 
 mod checked_file;
-mod streamed;
 
 use checked_file::CheckedFile;
 use indicatif::{ProgressBar, ProgressState};
@@ -22,7 +21,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
-use streamed::Streamed;
 
 /// Exit code for invalid input and command lines, because 2 means that nothing was decided.
 pub(crate) const BAD_INPUT: u8 = 3;
@@ -43,7 +41,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
   quorate analyze history history.jsonl --model queue --level linearizable --html why.html
   quorate analyze history register.edn --initial 0
   quorate analyze history big.edn --timeout 10m --memory-limit 16G --json
-  quorate analyze history huge.jsonl --streaming --model set
   my-test | quorate analyze history -
 
 Exit codes:
@@ -63,7 +60,7 @@ pub(crate) struct Args {
     level: Option<Level>,
     /// Initial value of each register or counter, in EDN: `0`, `"a"` [default: as in the file, else
     /// nil or 0]
-    #[arg(long, value_name = "VALUE", value_parser = value, conflicts_with = "stream")]
+    #[arg(long, value_name = "VALUE", value_parser = value)]
     initial: Option<Value>,
     /// File format: jepsen-edn, jsonl, … [default: detected]
     #[arg(long)]
@@ -77,10 +74,6 @@ pub(crate) struct Args {
     /// Number of threads [default: one for each core]
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
-    /// Check events while reading them, with constant memory; only for --model register, counter or
-    /// set
-    #[arg(long = "streaming", requires = "model", conflicts_with = "html")]
-    stream: bool,
     /// Print JSON, one object for each file
     #[arg(long)]
     json: bool,
@@ -117,19 +110,6 @@ impl Args {
             if is_stdin(path) { "standard input".to_owned() } else { path.display().to_string() };
         let meter = Arc::new(Meter::start(self.time, self.memory));
         let progress = show_progress(&name, &meter);
-        if self.stream {
-            let streamed = self.judge_stream(path, &name, &meter);
-            drop(progress);
-            return match streamed {
-                Ok(streamed) => {
-                    let text =
-                        if self.json { format!("{}\n", streamed.json()) } else { streamed.text() };
-                    io::stdout().lock().write_all(text.as_bytes())?;
-                    Ok(ExitReason::of(streamed.verdict_kind()))
-                }
-                Err(check_error) => self.print_error(&name, &check_error),
-            };
-        }
         let checked_file = self.judge(path, &name, &meter);
         drop(progress);
         match checked_file {
@@ -222,19 +202,6 @@ impl Args {
             writeln!(out, "report written to {}", path.display())?;
         }
         Ok(())
-    }
-
-    fn judge_stream(
-        &self,
-        path: &Path,
-        name: &str,
-        meter: &Arc<Meter>,
-    ) -> Result<Streamed, CheckError> {
-        let input = BufReader::with_capacity(
-            READ_LEN_BYTES,
-            Metered::new(open(path, name)?, Arc::clone(meter)),
-        );
-        streamed::judge(name, input, self.format, self.model, self.level, meter)
     }
 
     fn print_error(&self, name: &str, check_error: &CheckError) -> Result<ExitReason, Failure> {

@@ -82,12 +82,6 @@ pub enum Reason {
     /// Some operations have timestamps, others are ordered by line.
     #[error("operations with `start` stamps and events without them: their order is unknown")]
     MixedStamps,
-    /// Timestamps, while streaming supports line order only.
-    #[error("an operation with `start`: with streaming, calls and returns must be separate events")]
-    StampsInStream,
-    /// An initial value. Streaming checkers start with nil, 0 or empty objects.
-    #[error("an initial value: a history with one cannot be checked with streaming")]
-    InitialInStream,
     /// The end of a fault that has not begun.
     #[error("the end of fault {id}, which is not open")]
     NoSuchFault { id: i64 },
@@ -96,9 +90,6 @@ pub enum Reason {
     /// No known format starts like this.
     #[error("cannot detect the format; name it with --format: {}", super::Format::names())]
     Unrecognised,
-    /// The format does not consist of events.
-    #[error("a file of format {format} cannot be read event by event")]
-    NotEvents { format: &'static str },
     #[error("cannot be read: {0}")]
     Io(#[from] std::io::Error),
 }

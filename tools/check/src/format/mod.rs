@@ -35,7 +35,7 @@ pub use bad_input::{BadInput, Reason};
 pub use detect::detect;
 pub use event::{Event, EventKind, Whole};
 pub use keys::split_keys;
-pub use read::{Events, Loaded, events, read, read_as, read_from};
+pub use read::{Loaded, read, read_as, read_from};
 pub use write::{write_edn, write_jsonl};
 
 use crate::history::Value;

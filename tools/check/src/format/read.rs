@@ -116,22 +116,6 @@ fn read_sorted(name: &str, bytes: &[u8], format: Option<Format>) -> Result<Loade
     Ok(Loaded { history, format })
 }
 
-/// Iterates over the events of a file in memory that does not grow with the file.
-///
-/// # Errors
-/// If the format is unknown or does not consist of events.
-pub fn events<R: BufRead>(
-    name: &str,
-    reader: R,
-    format: Option<Format>,
-) -> Result<Events<R>, BadInput> {
-    let (source, format) = open(name, reader, format)?;
-    match syntax(format) {
-        Some(syntax) => Ok(Events::new(name, syntax, source)),
-        None => Err(bad(name, 0, Reason::NotEvents { format: format.name() })),
-    }
-}
-
 fn open<R: BufRead>(
     name: &str,
     reader: R,
@@ -177,9 +161,9 @@ fn bad(name: &str, line: u32, reason: Reason) -> BadInput {
     BadInput { file: name.into(), line, reason }
 }
 
-/// The iterator that [`events`] returns. It ends after an error.
+/// Iterates over the events of a file. It ends after an error.
 #[derive(Debug)]
-pub struct Events<R> {
+struct Events<R> {
     name: Arc<str>,
     reader: Reader<R>,
     is_over: bool,
