@@ -158,54 +158,7 @@ fn porcupine_logs() {
     );
 }
 
-#[test]
-fn transactions() {
-    let two_sessions = [
-        "0..1 0: process 0: txn → [[:w 0 1] [:r 1 nil]]",
-        "2..3 1: process 1: txn [[:r 0 1]] failed",
-    ];
-    check("dbcop.bincode", Format::DbcopBincode, Order::Sessions, &two_sessions);
-    let [first, second] = two_sessions;
-    let with_lines = [format!("{first} (line 2)"), format!("{second} (line 3)")];
-    check(
-        "dbcop.json",
-        Format::DbcopJson,
-        Order::Sessions,
-        &with_lines.each_ref().map(String::as_str),
-    );
-    check(
-        "dbcop.hist",
-        Format::DbcopText,
-        Order::Sessions,
-        &[
-            "0..1 0: process 0: txn → [[:w \"x\" 1] [:r \"y\" nil]] (line 2)",
-            "2..3 0: process 0: txn [[:r \"x\" 1]] failed (line 2)",
-            "4..5 1: process 1: txn → [[:w \"y\" 2]] (line 4)",
-        ],
-    );
-    check(
-        "plume.txt",
-        Format::Plume,
-        Order::Sessions,
-        &[
-            "0..1 0: process 0: txn → [[:w 1 5] [:r 1 5]] (line 1)",
-            "2..3 1: process 1: txn → [[:r 2 nil]] (line 2)",
-            "4..5 0: process 0: txn [[:w 1 6]] failed (line 4)",
-        ],
-    );
-    check(
-        "awdit.txt",
-        Format::Awdit,
-        Order::Sessions,
-        &[
-            "0..1 0: process 0: txn → [[:w 1 5] [:r 1 5]] (line 1)",
-            "2..3 0: process 0: txn → [[:w 2 6]] (line 4)",
-            "4..5 1: process 1: txn → [[:r 2 nil]] (line 6)",
-        ],
-    );
-}
-
-const FIXTURES: [&str; 16] = [
+const FIXTURES: [&str; 11] = [
     "jepsen.edn",
     "vector.edn",
     "ok-only.edn",
@@ -216,11 +169,6 @@ const FIXTURES: [&str; 16] = [
     "whole.jsonl",
     "operations.json",
     "etcd.log",
-    "plume.txt",
-    "awdit.txt",
-    "dbcop.hist",
-    "dbcop.json",
-    "dbcop.bincode",
     "strings.edn",
 ];
 

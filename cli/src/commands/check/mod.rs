@@ -32,8 +32,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Find out which consistency models a history satisfies, and explain why it violates the others.
 ///
-/// Reads Jepsen's EDN, elle-cli's JSON, porcupine's logs, the text formats of Plume, PolySI, dbcop
-/// and AWDIT, and Quorate's own JSON Lines. Format and model are detected automatically.
+/// Reads Jepsen's EDN, elle-cli's JSON, porcupine's logs, and Quorate's own JSON Lines. Format and
+/// model are detected automatically.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate analyze history history.edn

@@ -7,20 +7,12 @@ pub const DETECT_BYTES: usize = 1 << 16;
 /// The format of a text that begins with these bytes, if it is known.
 pub fn detect(bytes: &[u8]) -> Option<Format> {
     let bytes = &bytes[..bytes.len().min(DETECT_BYTES)];
-    if bytes.iter().take(64).any(|byte| *byte == 0) {
-        return Some(Format::DbcopBincode);
-    }
     let text = String::from_utf8_lossy(bytes);
     let text = text.trim_start_matches('\u{FEFF}');
-    let is_comment = |line: &str| line.starts_with(';') || line.starts_with("//");
     let mut rest = text.trim_start();
-    while is_comment(rest) {
-        if rest.starts_with("//") {
-            return Some(Format::DbcopText);
-        }
+    while rest.starts_with(';') {
         rest = rest.split_once('\n').map_or("", |(_, rest)| rest).trim_start();
     }
-    let line = rest.lines().next().unwrap_or_default().trim_end();
     if rest.is_empty() {
         // Only comments, or nothing at all.
         return (!text.trim().is_empty()).then_some(Format::Edn);
@@ -32,11 +24,6 @@ pub fn detect(bytes: &[u8]) -> Option<Format> {
         b'{' => Some(object(rest)),
         b'(' | b'#' | b',' => Some(Format::Edn),
         b'[' => Some(list(&rest[1..])),
-        b'=' => Some(Format::Awdit),
-        b'-' if line == "---" => Some(Format::DbcopText),
-        b'-' if line.bytes().all(|byte| byte == b'-') => Some(Format::Awdit),
-        b'r' | b'w' | b'R' | b'W' if rest[1..].trim_start().starts_with('(') => Some(Format::Plume),
-        b'r' | b'w' if line.split_whitespace().count() == 3 => Some(Format::Awdit),
         _ => None,
     }
 }
@@ -46,10 +33,7 @@ fn object(text: &str) -> Format {
     if !is_json(text) {
         return Format::Edn;
     }
-    if text.starts_with("{\"events\"") || has_key(text, "\"data\"") && has_key(text, "\"events\"") {
-        return Format::DbcopJson;
-    }
-    if has_key(text, "\"ClientId\"") && has_key(text, "\"Call\"") {
+    if text.contains("\"ClientId\"") && text.contains("\"Call\"") {
         Format::Operations
     } else {
         Format::JsonLines
@@ -77,16 +61,8 @@ fn list(inside: &str) -> Format {
             Format::JsonLines => Format::Json,
             format => format,
         },
-        Some(b'[') if has_key(first, "\"events\"") || first[1..].trim_start().starts_with(']') => {
-            Format::DbcopJson
-        }
-        Some(byte) if byte.is_ascii_alphabetic() || *byte == b'_' => Format::DbcopText,
         _ => Format::Edn,
     }
-}
-
-fn has_key(text: &str, key: &str) -> bool {
-    text.contains(key)
 }
 
 #[cfg(test)]
@@ -120,16 +96,7 @@ mod tests {
         check("[{\"type\":\"ok\"}]", Some(Format::Json));
         check("[{\"ClientId\":1,\"Call\":2}]", Some(Format::Operations));
         check("{\"ClientId\":1,\"Call\":2}", Some(Format::Operations));
-        check("[[{\"events\":[]}]]", Some(Format::DbcopJson));
-        check("{\"params\":{},\"data\":[[{\"events\":[]}]]}", Some(Format::DbcopJson));
-        check("[x:=1]", Some(Format::DbcopText));
-        check("// x\n[x:=1]", Some(Format::DbcopText));
         check("INFO  jepsen.util - 0\t:invoke\t:read\tnil", Some(Format::PorcupineLog));
-        check("w(1,2,3,4)", Some(Format::Plume));
-        check("r (1,2,3,4)", Some(Format::Plume));
-        check("w 1 2", Some(Format::Awdit));
-        check("=====\nw 1 2", Some(Format::Awdit));
-        check("\0\0\0\0\0\0\0\0", Some(Format::DbcopBincode));
         for text in ["", "hello", "w 1", "<html>", "3"] {
             check(text, None);
         }

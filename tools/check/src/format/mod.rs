@@ -1,19 +1,16 @@
 //! Reads and writes histories.
 //!
 //! **Problem.** Each tool has its own format for histories. **Idea.** All of them are read as
-//! [`Event`]s, from which a [`History`](crate::history::History) is built. Formats that contain
-//! only transactions and sessions are read as a whole. The format is detected from the beginning of
-//! the text.
+//! [`Event`]s, from which a [`History`](crate::history::History) is built. The format is detected
+//! from the beginning of the text.
 //!
-//! **Invariant:** any input results in a history or in a [`BadInput`] with the reason and, if the
-//! format has lines, the line number; nothing is guessed. Formats that consist of events are read
-//! through a window and never held in memory as a whole.
+//! **Invariant:** any input results in a history or in a [`BadInput`] with the reason and the line
+//! number; nothing is guessed. A file is read through a window, unless its events must be sorted.
 //!
 //! `docs/internals/history-formats.md` describes each format.
 
 mod assembly;
 mod bad_input;
-mod dbcop;
 mod detect;
 mod edn;
 mod entry;
@@ -27,8 +24,6 @@ mod operations;
 mod porcupine;
 mod read;
 mod source;
-mod text;
-mod transactions;
 mod write;
 
 pub use bad_input::{BadInput, Reason};
@@ -68,30 +63,10 @@ pub enum Format {
     Operations,
     /// Jepsen's log lines, which porcupine uses in its tests.
     PorcupineLog,
-    /// The text format of Plume and PolySI.
-    Plume,
-    /// AWDIT's test format.
-    Awdit,
-    /// dbcop's binary format.
-    DbcopBincode,
-    /// dbcop's JSON.
-    DbcopJson,
-    /// dbcop's text format.
-    DbcopText,
 }
 
-pub const FORMATS: [Format; 10] = [
-    Format::Edn,
-    Format::Json,
-    Format::JsonLines,
-    Format::Operations,
-    Format::PorcupineLog,
-    Format::Plume,
-    Format::Awdit,
-    Format::DbcopBincode,
-    Format::DbcopJson,
-    Format::DbcopText,
-];
+pub const FORMATS: [Format; 5] =
+    [Format::Edn, Format::Json, Format::JsonLines, Format::Operations, Format::PorcupineLog];
 
 impl Format {
     /// The name on the command line.
@@ -102,11 +77,6 @@ impl Format {
             Format::JsonLines => "jsonl",
             Format::Operations => "porcupine-json",
             Format::PorcupineLog => "porcupine-log",
-            Format::Plume => "plume",
-            Format::Awdit => "awdit",
-            Format::DbcopBincode => "dbcop-bincode",
-            Format::DbcopJson => "dbcop-json",
-            Format::DbcopText => "dbcop-text",
         }
     }
 

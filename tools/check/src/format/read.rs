@@ -1,13 +1,13 @@
 //! Reads a history in any known format.
 
 use super::assembly::Assembly;
-use super::bad_input::{BadInput, Reason, ScanError};
+use super::bad_input::{BadInput, Reason};
 use super::detect::{DETECT_BYTES, detect};
 use super::event::Event;
 use super::forms::{Forms, Syntax};
 use super::keywords::Keywords;
 use super::source::Source;
-use super::{Format, dbcop, porcupine, text, transactions};
+use super::{Format, porcupine};
 use crate::history::History;
 use std::io::BufRead;
 use std::sync::Arc;
@@ -50,60 +50,19 @@ pub fn read_from(
     reader: impl BufRead,
     format: Option<Format>,
 ) -> Result<Loaded, BadInput> {
-    let (mut source, format) = open(name, reader, format)?;
-    if let Some(syntax) = syntax(format) {
-        let mut events = Events::new(name, syntax, source);
-        let mut assembly = Assembly::new(true);
-        while let Some(event) = events.next().transpose()? {
-            assembly.push(event).map_err(|(line, reason)| bad(name, line, reason))?;
-        }
-        let history = assembly.finish().map_err(|(line, reason)| bad(name, line, reason))?;
-        return Ok(Loaded { history, format });
+    let (source, format) = open(name, reader, format)?;
+    let mut assembly = Assembly::new(true);
+    for event in Events::new(name, format, source) {
+        assembly.push(event?).map_err(|(line, reason)| bad(name, line, reason))?;
     }
-    let bytes = source.rest().map_err(|error| bad(name, 0, Reason::Io(error)))?;
-    let history = transactions(name, bytes, format)?;
+    let history = assembly.finish().map_err(|(line, reason)| bad(name, line, reason))?;
     Ok(Loaded { history, format })
-}
-
-fn transactions(name: &str, bytes: &[u8], format: Format) -> Result<History, BadInput> {
-    let by_lines = |read: fn(&str) -> text::Read| {
-        let text = std::str::from_utf8(bytes).map_err(|_| bad(name, 0, Reason::NotUtf8))?;
-        read(text).map_err(|(line, reason)| bad(name, line, reason))
-    };
-    let (transactions, zero_is_initial) = match format {
-        Format::Plume => (by_lines(text::plume)?, true),
-        Format::Awdit => (by_lines(text::awdit)?, true),
-        Format::DbcopText => (by_lines(text::dbcop)?, false),
-        Format::DbcopBincode => {
-            (dbcop::bincode(bytes).map_err(|reason| bad(name, 0, reason))?, true)
-        }
-        _ => {
-            let read = dbcop::json(bytes, &mut Keywords::default());
-            (read.map_err(|error| placed(name, bytes, error))?, false)
-        }
-    };
-    transactions::history(transactions, zero_is_initial)
-        .map_err(|misuse| bad(name, 0, misuse.into()))
-}
-
-fn placed(name: &str, bytes: &[u8], error: ScanError) -> BadInput {
-    let line_of = |at: usize| {
-        let before = &bytes[..at.min(bytes.len())];
-        before.iter().filter(|byte| **byte == b'\n').count() as u32 + 1
-    };
-    match error {
-        ScanError::Bad { at, reason } => bad(name, line_of(at), *reason),
-        ScanError::Incomplete => {
-            bad(name, line_of(bytes.len()), Reason::Unclosed { what: "the list of sessions" })
-        }
-    }
 }
 
 /// Reads events and sorts them by index.
 fn read_sorted(name: &str, bytes: &[u8], format: Option<Format>) -> Result<Loaded, BadInput> {
     let (source, format) = open(name, bytes, format)?;
-    let syntax = syntax(format).expect("only events have indices");
-    let mut events = Events::new(name, syntax, source).collect::<Result<Vec<Event>, _>>()?;
+    let mut events = Events::new(name, format, source).collect::<Result<Vec<Event>, _>>()?;
     let is_header = |event: &Event| matches!(event.what, super::EventKind::Header(_));
     if events.iter().all(|event| event.index.is_some() || is_header(event)) {
         events.sort_by_key(|event| event.index);
@@ -130,31 +89,10 @@ fn open<R: BufRead>(
         || if is_empty { bad(name, 0, Reason::Empty) } else { bad(name, 1, Reason::Unrecognised) };
     let format = format.or_else(|| detect(source.window())).ok_or_else(unknown)?;
     const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
-    if source.window().starts_with(BYTE_ORDER_MARK) && format != Format::DbcopBincode {
+    if source.window().starts_with(BYTE_ORDER_MARK) {
         source.consume(BYTE_ORDER_MARK.len());
     }
     Ok((source, format))
-}
-
-/// How events are separated.
-#[derive(Clone, Copy)]
-enum Structure {
-    Forms(Syntax),
-    Lines,
-}
-
-fn syntax(format: Format) -> Option<Structure> {
-    match format {
-        Format::Edn => Some(Structure::Forms(Syntax::Edn)),
-        Format::Json | Format::JsonLines => Some(Structure::Forms(Syntax::Json)),
-        Format::Operations => Some(Structure::Forms(Syntax::Operations)),
-        Format::PorcupineLog => Some(Structure::Lines),
-        Format::Plume
-        | Format::Awdit
-        | Format::DbcopBincode
-        | Format::DbcopJson
-        | Format::DbcopText => None,
-    }
 }
 
 fn bad(name: &str, line: u32, reason: Reason) -> BadInput {
@@ -176,10 +114,14 @@ enum Reader<R> {
 }
 
 impl<R: BufRead> Events<R> {
-    fn new(name: &str, structure: Structure, source: Source<R>) -> Self {
-        let reader = match structure {
-            Structure::Forms(syntax) => Reader::Forms(Forms::new(name, syntax, source)),
-            Structure::Lines => Reader::Lines(source, Keywords::default()),
+    fn new(name: &str, format: Format, source: Source<R>) -> Self {
+        let reader = match format {
+            Format::Edn => Reader::Forms(Forms::new(name, Syntax::Edn, source)),
+            Format::Json | Format::JsonLines => {
+                Reader::Forms(Forms::new(name, Syntax::Json, source))
+            }
+            Format::Operations => Reader::Forms(Forms::new(name, Syntax::Operations, source)),
+            Format::PorcupineLog => Reader::Lines(source, Keywords::default()),
         };
         Events { name: name.into(), reader, is_over: false }
     }

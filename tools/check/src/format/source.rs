@@ -83,17 +83,6 @@ impl<R: BufRead> Source<R> {
         self.line = self.line_at(count);
         self.start += count;
     }
-
-    /// Returns all remaining bytes.
-    ///
-    /// # Errors
-    /// If the reader fails.
-    pub fn rest(&mut self) -> io::Result<&[u8]> {
-        while !self.ended {
-            self.more()?;
-        }
-        Ok(self.window())
-    }
 }
 
 fn newlines(bytes: &[u8]) -> u32 {
@@ -115,7 +104,10 @@ mod tests {
         source.more().unwrap();
         source.consume(2_001);
         assert_eq!((source.line(), source.line_at(1)), (1001, 1002));
-        assert_eq!(source.rest().unwrap().len(), 600_000 - 2_001);
+        while !source.ended() {
+            source.more().unwrap();
+        }
+        assert_eq!(source.window().len(), 600_000 - 2_001);
         source.consume(1);
         assert_eq!(source.line(), 1002);
     }
