@@ -17,7 +17,7 @@
 //! | [`linear`] | linearizability |
 //! | [`order`] | sequential consistency, causal consistency, PRAM, session guarantees |
 //! | [`txn`] | transactions: anomalies and isolation levels |
-//! | [`workload`] | checks of single invariants: bank, counter, set, queue, unique ids |
+//! | [`workload`] | checks of single invariants: bank, counter, set |
 //! | [`subject`] | detects the model that fits a history |
 //! | [`explain`] | finds, describes and draws the smallest part of a history that shows a violation; verifies proofs independently |
 //! | [`judge`] | runs all checks for a history and finds the strongest level that holds |

@@ -28,6 +28,17 @@ const INCREMENTS: [&str; 11] = [
     "get-and-add",
 ];
 
+const LOCK_FUNCTIONS: [&str; 8] = [
+    "acquire",
+    "lock",
+    "release",
+    "unlock",
+    "expire",
+    "guarded",
+    "write-with-token",
+    "guarded-write",
+];
+
 /// A sequential model, a kind of transactions, or a workload with an invariant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Subject {
@@ -91,17 +102,10 @@ impl Subject {
     /// | functions | values | subject |
     /// |---|---|---|
     /// | `txn`, `read`, `write` | lists of reads and `append`s, or reads of lists and no writes | list-append |
-    /// | the same | lists of reads and writes | rw-register; multi-register and long-fork must be specified |
+    /// | the same | lists of reads and writes | rw-register |
     /// | `transfer`, `read` | | bank |
-    /// | `generate` | | unique-ids |
-    /// | `allow` | | rate-limiter |
-    /// | `guarded`, `write-with-token`, `expire`, or `acquire` with tokens | | fenced-lock |
-    /// | `acquire`, `release` | | mutex |
-    /// | `drain`, `enqueue`, `dequeue` | | total-queue |
-    /// | `enqueue`, `dequeue` | `[priority value]` is removed | priority-queue |
+    /// | `acquire`, `release`, `guarded`, `write-with-token`, `expire` | | fenced-lock |
     /// | `enqueue`, `dequeue` | | queue |
-    /// | `insert`, `delete-min` | | priority-queue |
-    /// | `push`, `pop` | | stack |
     /// | `rank`, `top`, `score`, `zadd`, … | | leaderboard |
     /// | `inc`, `dec`, `add-and-get`, `fetch-and-add`, `read` | | counter |
     /// | `add`, `read`, optionally `remove` and `contains` | lists or sets are read | set; set-full must be specified |
@@ -184,75 +188,16 @@ fn infer_transactions(history: &History, functions: &[&str]) -> Option<Inferred>
 
 fn infer_by_function(history: &History, functions: &[&str]) -> Option<Inferred> {
     let is = |allowed: &[&str]| only(functions, allowed);
-    let has = |any: &[&str]| any.iter().any(|f| functions.contains(f));
-    let outputs = |names: &'static [&'static str]| {
-        history
-            .ops
-            .iter()
-            .filter(move |op| names.contains(&&*op.f))
-            .map(|op| &op.output)
-            .filter(|v| !v.is_nil())
-    };
-    let objects = |kind, because| Some(Inferred { subject: Subject::Objects(kind), because });
-    let workload = |kind, because| Some(Inferred { subject: Subject::Workload(kind), because });
-    let gives_tokens =
-        || outputs(&["acquire", "lock"]).any(|v| matches!(v, Value::Int(_) | Value::Map(_)));
-    if is(&["transfer", "read"]) && has(&["transfer"]) {
-        workload(Workload::Bank, "transfers, and reads of all accounts")
-    } else if is(&["generate", "generate-id", "next-id"]) {
-        workload(Workload::UniqueIds, "ids are generated")
-    } else if is(&["allow"]) {
-        objects(Kind::RateLimiter, "requests are allowed or not")
-    } else if is(&[
-        "acquire",
-        "lock",
-        "release",
-        "unlock",
-        "expire",
-        "guarded",
-        "write-with-token",
-        "guarded-write",
-    ]) {
-        let is_fenced =
-            has(&["expire", "guarded", "write-with-token", "guarded-write"]) || gives_tokens();
-        if is_fenced {
-            objects(Kind::FencedLock, "a lock that gives tokens")
-        } else {
-            objects(Kind::Mutex, "a lock is acquired and released")
-        }
-    } else if is(&["enqueue", "enq", "dequeue", "deq", "drain"]) {
-        infer_queue(
-            has(&["drain"]),
-            outputs(&["dequeue", "deq"]).all(is_entry) && history_enqueues_entries(history),
-        )
-    } else if is(&["insert", "delete-min", "pop-min", "extract-min", "remove-min"])
-        && has(&["delete-min", "pop-min", "extract-min", "remove-min"])
-    {
-        objects(Kind::PriorityQueue, "insertions, and removals of the least")
-    } else if is(&["push", "pop"]) {
-        objects(Kind::Stack, "pushes and pops")
+    let (subject, because) = if is(&["transfer", "read"]) && functions.contains(&"transfer") {
+        (Subject::Workload(Workload::Bank), "transfers, and reads of all accounts")
+    } else if is(&LOCK_FUNCTIONS) {
+        (Subject::Objects(Kind::FencedLock), "a lock that gives tokens")
+    } else if is(&["enqueue", "enq", "dequeue", "deq"]) {
+        (Subject::Objects(Kind::Queue), "enqueues and dequeues")
     } else {
-        infer_data(functions, outputs(&["read", "read-all", "members", "r", "get"]))
-    }
-}
-
-fn is_entry(value: &Value) -> bool {
-    matches!(value.as_pair(), Some((Value::Int(_), _)))
-}
-
-fn history_enqueues_entries(history: &History) -> bool {
-    let mut enqueued =
-        history.ops.iter().filter(|op| matches!(&*op.f, "enqueue" | "enq")).peekable();
-    enqueued.peek().is_some() && enqueued.all(|op| is_entry(&op.input))
-}
-
-fn infer_queue(is_drained: bool, has_priorities: bool) -> Option<Inferred> {
-    let (subject, because) = match (is_drained, has_priorities) {
-        (true, _) => (Subject::Workload(Workload::TotalQueue), "a queue that is drained"),
-        (false, true) => {
-            (Subject::Objects(Kind::PriorityQueue), "a queue of pairs [priority value]")
-        }
-        (false, false) => (Subject::Objects(Kind::Queue), "enqueues and dequeues"),
+        let is_read = |op: &&Op| matches!(&*op.f, "read" | "read-all" | "members" | "r" | "get");
+        let results = history.ops.iter().filter(is_read).map(|op| &op.output);
+        return infer_data(functions, results.filter(|result| !result.is_nil()));
     };
     Some(Inferred { subject, because })
 }
@@ -372,20 +317,15 @@ mod tests {
         let nil = Value::Nil;
         let one = Value::Int(1);
         let list = Value::list([one.clone()]);
-        let pair = Value::list([one.clone(), one.clone()]);
         let ops = |f, input: &Value, output: &Value| (f, input.clone(), output.clone());
         check(&[ops("add", &one, &nil), ops("read", &nil, &list)], "set");
         check(&[ops("add", &one, &nil), ops("read", &nil, &one)], "counter");
         check(&[ops("enqueue", &one, &nil), ops("dequeue", &nil, &one)], "queue");
-        check(&[ops("enqueue", &pair, &nil), ops("dequeue", &nil, &pair)], "priority-queue");
-        check(&[ops("enqueue", &one, &nil), ops("drain", &nil, &list)], "total-queue");
-        check(&[ops("acquire", &nil, &nil), ops("release", &nil, &nil)], "mutex");
         check(&[ops("acquire", &nil, &one), ops("release", &nil, &nil)], "fenced-lock");
         check(&[ops("read", &nil, &one)], "register");
         check(&[ops("read", &nil, &list)], "set");
         check(&[ops("get", &nil, &Value::text(""))], "kv");
         check(&[ops("transfer", &nil, &nil)], "bank");
-        check(&[ops("generate", &nil, &one)], "unique-ids");
         let mop = Value::list([Value::list([Value::Keyword("w".into()), one.clone(), one])]);
         check(&[ops("write", &mop, &mop)], "rw-register");
         let read = |seen: Value| {

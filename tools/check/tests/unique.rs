@@ -15,19 +15,18 @@ enum TinyCall {
     Read(Option<u32>),
     Write(u32),
     Swap(Option<u32>, u32),
-    Insert(u32, i64),
+    Insert(u32),
     Remove(Option<u32>),
     Add(u32),
     Saw(Vec<u32>),
 }
 
-/// Any discipline, implemented with a vector of values and priorities. A register contains at most
-/// one value.
+/// Any discipline, implemented with a vector of values. A register contains at most one value.
 #[derive(Clone)]
 struct Tiny(Discipline);
 
 impl Model for Tiny {
-    type State = Vec<(u32, i64)>;
+    type State = Vec<u32>;
     type Call = TinyCall;
 
     const NAME: &'static str = "tiny";
@@ -54,38 +53,38 @@ impl Model for Tiny {
 
     fn step(&self, state: &Self::State, call: &TinyCall, seen: bool) -> Option<Self::State> {
         let mut next = state.clone();
-        let value = state.first().map(|(value, _)| *value);
+        let value = state.first().copied();
         let legal = match call {
             TinyCall::Read(saw) => *saw == value,
             TinyCall::Write(value) => {
-                next = vec![(*value, 0)];
+                next = vec![*value];
                 true
             }
             TinyCall::Swap(old, new) => {
                 if *old == value {
-                    next = vec![(*new, 0)];
+                    next = vec![*new];
                 }
                 *old == value
             }
-            TinyCall::Insert(value, priority) => {
-                next.push((*value, *priority));
+            TinyCall::Insert(value) => {
+                next.push(*value);
                 true
             }
             TinyCall::Remove(None) => state.is_empty(),
-            TinyCall::Remove(Some(value)) => {
-                let at = self.outgoing(state, *value);
-                at.map(|at| next.remove(at)).is_some()
+            TinyCall::Remove(removed) => {
+                if *removed == value {
+                    next.remove(0);
+                }
+                *removed == value
             }
             TinyCall::Add(value) => {
-                next.push((*value, 0));
+                next.push(*value);
                 if self.0 == Discipline::Set {
                     next.sort_unstable();
                 }
                 true
             }
-            TinyCall::Saw(values) => {
-                state.iter().map(|(value, _)| *value).eq(values.iter().copied())
-            }
+            TinyCall::Saw(values) => state == values,
         };
         (legal || !seen).then_some(next)
     }
@@ -105,8 +104,8 @@ impl Model for Tiny {
                 out.push(Access::Read { object, value: *old });
                 out.push(Access::Write { object, value: *new });
             }
-            TinyCall::Insert(value, priority) => {
-                out.push(Access::Insert { object, value: *value, priority: *priority });
+            TinyCall::Insert(value) => {
+                out.push(Access::Insert { object, value: *value });
             }
             TinyCall::Remove(Some(value)) => out.push(Access::Remove { object, value: *value }),
             TinyCall::Remove(None) => out.push(Access::Empty { object }),
@@ -120,25 +119,8 @@ impl Model for Tiny {
     }
 }
 
-impl Tiny {
-    /// The index of a value that may be removed now.
-    fn outgoing(&self, state: &[(u32, i64)], value: u32) -> Option<usize> {
-        let at = state.iter().position(|(other, _)| *other == value)?;
-        let may = match self.0 {
-            Discipline::Fifo => at == 0,
-            Discipline::Lifo => at == state.len() - 1,
-            _ => state.iter().all(|(_, priority)| *priority >= state[at].1),
-        };
-        may.then_some(at)
-    }
-}
-
-fn value_at(state: &[(u32, i64)], at: usize) -> Option<u32> {
-    state.get(at).map(|(value, _)| *value)
-}
-
 /// Tries every order.
-fn brute(model: &Tiny, items: &[Item<TinyCall>], done: u32, state: &Vec<(u32, i64)>) -> bool {
+fn brute(model: &Tiny, items: &[Item<TinyCall>], done: u32, state: &Vec<u32>) -> bool {
     let is_left = |at: usize| done & (1 << at) == 0;
     if (0..items.len()).all(|at| !is_left(at) || !items[at].certain) {
         return true;
@@ -196,27 +178,21 @@ fn next_call(
     swaps: bool,
     rng: &mut Rng,
     place: u32,
-    state: &[(u32, i64)],
+    state: &[u32],
 ) -> TinyCall {
     // Neither consecutive nor ascending.
     let fresh = (place * 5 + 3) % 37;
     let does_change = rng.chance(1, 2);
     match discipline {
         Discipline::Register if does_change && swaps && rng.chance(2, 3) => {
-            TinyCall::Swap(value_at(state, 0), fresh)
+            TinyCall::Swap(state.first().copied(), fresh)
         }
         Discipline::Register if does_change => TinyCall::Write(fresh),
-        Discipline::Register => TinyCall::Read(value_at(state, 0)),
+        Discipline::Register => TinyCall::Read(state.first().copied()),
         Discipline::Set | Discipline::List if does_change => TinyCall::Add(fresh),
-        Discipline::Set | Discipline::List => {
-            TinyCall::Saw(state.iter().map(|(value, _)| *value).collect())
-        }
-        _ if does_change => TinyCall::Insert(fresh, rng.below(3) as i64),
-        Discipline::Fifo => TinyCall::Remove(value_at(state, 0)),
-        Discipline::Lifo => TinyCall::Remove(state.last().map(|(value, _)| *value)),
-        _ => TinyCall::Remove(
-            state.iter().min_by_key(|(_, priority)| *priority).map(|(value, _)| *value),
-        ),
+        Discipline::Set | Discipline::List => TinyCall::Saw(state.to_vec()),
+        _ if does_change => TinyCall::Insert(fresh),
+        _ => TinyCall::Remove(state.first().copied()),
     }
 }
 
@@ -370,16 +346,6 @@ fn registers_agree_with_brute_force() {
 #[test]
 fn queues_agree_with_brute_force() {
     agree(Discipline::Fifo);
-}
-
-#[test]
-fn stacks_agree_with_brute_force() {
-    agree(Discipline::Lifo);
-}
-
-#[test]
-fn priority_queues_agree_with_brute_force() {
-    agree(Discipline::Priority);
 }
 
 #[test]

@@ -13,8 +13,7 @@
 //! **Invariant:** take a legal execution of the whole history and remove everything outside a
 //! closed part. The result is legal. So if a closed part violates a level, the whole history does.
 //! Reads do not depend on other reads. A write of a register replaces any previous value. What a
-//! queue, stack, priority queue or set does with a value depends on the other values only through
-//! their order.
+//! queue or set does with a value depends on the other values only through their order.
 
 use super::mops::{Mop, txns, values_seen};
 use crate::history::{History, OpId, Value};

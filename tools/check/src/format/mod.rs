@@ -1,7 +1,7 @@
 //! Reads and writes histories.
 //!
 //! **Problem.** Each tool has its own format for histories. **Idea.** All of them are read as
-//! [`Event`]s, from which a [`History`](crate::history::History) is built. The format is detected
+//! events, from which a [`History`](crate::history::History) is built. The format is detected
 //! from the beginning of the text.
 //!
 //! **Invariant:** any input results in a history or in a [`BadInput`] with the reason and the line
@@ -28,7 +28,6 @@ mod write;
 
 pub use bad_input::{BadInput, Reason};
 pub use detect::detect;
-pub use event::{Event, EventKind, Whole};
 pub use keys::split_keys;
 pub use read::{Loaded, read, read_as, read_from};
 pub use write::{write_edn, write_jsonl};

@@ -3,7 +3,7 @@
 use super::assembly::Assembly;
 use super::bad_input::{BadInput, Reason};
 use super::detect::{DETECT_BYTES, detect};
-use super::event::Event;
+use super::event::{Event, EventKind};
 use super::forms::{Forms, Syntax};
 use super::keywords::Keywords;
 use super::source::Source;
@@ -63,7 +63,7 @@ pub fn read_from(
 fn read_sorted(name: &str, bytes: &[u8], format: Option<Format>) -> Result<Loaded, BadInput> {
     let (source, format) = open(name, bytes, format)?;
     let mut events = Events::new(name, format, source).collect::<Result<Vec<Event>, _>>()?;
-    let is_header = |event: &Event| matches!(event.what, super::EventKind::Header(_));
+    let is_header = |event: &Event| matches!(event.what, EventKind::Header(_));
     if events.iter().all(|event| event.index.is_some() || is_header(event)) {
         events.sort_by_key(|event| event.index);
     }

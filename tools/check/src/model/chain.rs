@@ -1,6 +1,6 @@
 //! A persistent sequence that changes only at its end and is copied in constant time.
 //!
-//! **Problem.** A search copies a state at every step. A state such as a stack can be as large as
+//! **Problem.** A search copies a state at every step. A state such as a queue can be as large as
 //! the history.
 //! **Idea.** Sequences share their prefixes: each element points to the previous one. Each element
 //! also has the hash of everything up to itself. So different sequences are distinguished
@@ -49,12 +49,6 @@ impl<T> Chain<T> {
     pub fn push(&self, value: T, hash: u64) -> Self {
         let before = self.last.clone();
         Chain { last: Some(Arc::new(Link { value, before, len: self.len() + 1, hash })) }
-    }
-
-    /// The last element and the remaining sequence.
-    pub fn pop(&self) -> Option<(&T, Self)> {
-        let last = self.last.as_ref()?;
-        Some((&last.value, Chain { last: last.before.clone() }))
     }
 
     /// From the last to the first element.
@@ -138,11 +132,7 @@ mod tests {
     fn equal_elements_are_equal_chains() {
         assert_eq!(chain(&[1, 2, 3]), chain(&[1, 2, 3]));
         assert_ne!(chain(&[1, 2, 3]), chain(&[1, 3, 2]));
-        let longer = chain(&[1, 2, 3, 4]);
-        let (last, rest) = longer.pop().unwrap();
-        assert_eq!((*last, &rest), (4, &chain(&[1, 2, 3])));
-        assert_eq!(format!("{rest:?}"), "[1, 2, 3]");
-        assert!(Chain::<u32>::default().pop().is_none());
+        assert_eq!(format!("{:?}", chain(&[1, 2, 3])), "[1, 2, 3]");
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! The names of the models.
 
 use super::{
-    BadOperation, Calls, Counter, FencedLock, Kv, Leaderboard, Model, MultiRegister, Mutex,
-    PriorityQueue, Queue, RateLimiter, Register, Set, Stack,
+    BadOperation, Calls, Counter, FencedLock, Kv, Leaderboard, Model, Queue, Register, Set,
 };
 use crate::history::History;
 use std::fmt;
@@ -13,32 +12,22 @@ use std::str::FromStr;
 pub enum Kind {
     /// [`Register`], also known as compare-and-set register.
     Register,
-    MultiRegister,
     Kv,
     Counter,
     Set,
     Queue,
-    Stack,
-    PriorityQueue,
-    Mutex,
     FencedLock,
-    RateLimiter,
     Leaderboard,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 12] = [
+    pub const ALL: [Kind; 7] = [
         Kind::Register,
-        Kind::MultiRegister,
         Kind::Kv,
         Kind::Counter,
         Kind::Set,
         Kind::Queue,
-        Kind::Stack,
-        Kind::PriorityQueue,
-        Kind::Mutex,
         Kind::FencedLock,
-        Kind::RateLimiter,
         Kind::Leaderboard,
     ];
 
@@ -49,16 +38,11 @@ impl Kind {
     pub fn parse(self, history: &History) -> Result<Calls, BadOperation> {
         match self {
             Kind::Register => Calls::parse(Register::default(), history),
-            Kind::MultiRegister => Calls::parse(MultiRegister::default(), history),
             Kind::Kv => Calls::parse(Kv::default(), history),
             Kind::Counter => Calls::parse(Counter::default(), history),
             Kind::Set => Calls::parse(Set::default(), history),
             Kind::Queue => Calls::parse(Queue::default(), history),
-            Kind::Stack => Calls::parse(Stack::default(), history),
-            Kind::PriorityQueue => Calls::parse(PriorityQueue::default(), history),
-            Kind::Mutex => Calls::parse(Mutex::default(), history),
             Kind::FencedLock => Calls::parse(FencedLock::default(), history),
-            Kind::RateLimiter => Calls::parse(RateLimiter::default(), history),
             Kind::Leaderboard => Calls::parse(Leaderboard::default(), history),
         }
     }
@@ -67,16 +51,11 @@ impl Kind {
     pub fn name(self) -> &'static str {
         match self {
             Kind::Register => Register::NAME,
-            Kind::MultiRegister => MultiRegister::NAME,
             Kind::Kv => Kv::NAME,
             Kind::Counter => Counter::NAME,
             Kind::Set => Set::NAME,
             Kind::Queue => Queue::NAME,
-            Kind::Stack => Stack::NAME,
-            Kind::PriorityQueue => PriorityQueue::NAME,
-            Kind::Mutex => Mutex::NAME,
             Kind::FencedLock => FencedLock::NAME,
-            Kind::RateLimiter => RateLimiter::NAME,
             Kind::Leaderboard => Leaderboard::NAME,
         }
     }
@@ -85,16 +64,11 @@ impl Kind {
     pub fn aliases(self) -> &'static [&'static str] {
         match self {
             Kind::Register => &["cas-register", "rw", "cas"],
-            Kind::MultiRegister => &["multi", "registers"],
             Kind::Kv => &["key-value", "map", "dict"],
             Kind::Counter => &["fetch-and-add"],
             Kind::Set => &["grow-only-set"],
             Kind::Queue => &["fifo-queue", "fifo"],
-            Kind::Stack => &["lifo", "lifo-queue"],
-            Kind::PriorityQueue => &["heap", "pqueue"],
-            Kind::Mutex => &["lock"],
             Kind::FencedLock => &["fenced-mutex", "fencing", "fencing-lock"],
-            Kind::RateLimiter => &["rate-limit", "limiter"],
             Kind::Leaderboard => &["sorted-set", "zset"],
         }
     }
@@ -144,6 +118,6 @@ mod tests {
             }
         }
         let error = "que".parse::<Kind>().unwrap_err().to_string();
-        assert!(error.contains("priority-queue, mutex"), "{error}");
+        assert!(error.contains("queue, fenced-lock"), "{error}");
     }
 }

@@ -14,15 +14,10 @@ mod intern;
 mod kind;
 mod kv;
 mod leaderboard;
-mod multi_register;
-mod mutex;
 mod ordered;
-mod priority_queue;
 mod queue;
-mod rate_limiter;
 mod register;
 mod set;
-mod stack;
 mod unsupported;
 
 pub use calls::{CallEffect, Calls, ErasedModel, Objects, States};
@@ -32,14 +27,9 @@ pub use intern::Interner;
 pub use kind::{Kind, NoSuchKind};
 pub use kv::Kv;
 pub use leaderboard::Leaderboard;
-pub use multi_register::MultiRegister;
-pub use mutex::Mutex;
-pub use priority_queue::PriorityQueue;
 pub use queue::Queue;
-pub use rate_limiter::{Algorithm, RateLimiter};
 pub use register::Register;
 pub use set::Set;
-pub use stack::Stack;
 
 use crate::history::{Op, OpId, Point, SessionId, Value};
 use std::fmt::Debug;
@@ -132,10 +122,6 @@ pub enum Discipline {
     Register,
     /// Removes the oldest value. Only removals, including failed ones on an empty queue, read it.
     Fifo,
-    /// Removes the newest value.
-    Lifo,
-    /// Removes a value with the lowest priority number. Any one of several.
-    Priority,
     /// Unordered elements without duplicates. Adding an element again has no effect.
     Set,
     /// Elements in the order in which they were added.
@@ -151,16 +137,11 @@ pub enum Access {
     /// Read the whole state of an object; `None` is the initial state. Reads of a call happen
     /// before its writes.
     Read { object: u32, value: Option<u32> },
-    /// Adds a value to a queue, stack or priority queue.
-    Insert {
-        object: u32,
-        value: u32,
-        /// The lowest number comes first. 0 without priorities.
-        priority: i64,
-    },
-    /// Removed this value from a queue, stack or priority queue.
+    /// Adds a value to a queue.
+    Insert { object: u32, value: u32 },
+    /// Removed this value from a queue.
     Remove { object: u32, value: u32 },
-    /// Found a queue, stack or priority queue empty.
+    /// Found a queue empty.
     Empty { object: u32 },
     /// Adds an element to a set or to the end of a list.
     Add { object: u32, value: u32 },

@@ -97,15 +97,6 @@ impl<K: Clone + Ord + Hash, V: Clone + Hash> Ordered<K, V> {
         None
     }
 
-    /// The smallest entry.
-    pub fn first(&self) -> Option<(&K, &V)> {
-        let mut node = self.root.as_ref()?;
-        while let Some(left) = &node.left {
-            node = left;
-        }
-        Some((&node.key, &node.value))
-    }
-
     /// The number of smaller keys.
     pub fn rank(&self, key: &K) -> usize {
         let mut tree = &self.root;
@@ -275,7 +266,6 @@ mod tests {
                 let probe = rng.below(40) as u32;
                 assert_eq!(map.get(&probe), naive.get(&probe), "seed {seed}");
                 assert_eq!(map.rank(&probe), naive.range(..probe).count(), "seed {seed}");
-                assert_eq!(map.first(), naive.first_key_value(), "seed {seed}");
                 assert!(
                     map.iter().eq(&naive) && map.iter_back().eq(naive.iter().rev()),
                     "seed {seed}"

@@ -155,7 +155,7 @@ impl Model for Queue {
     fn accesses(&self, call: &QueueCall, seen: bool, out: &mut Vec<Access>) -> bool {
         let object = call.object;
         out.push(match call.what {
-            Function::Enqueue(value) => Access::Insert { object, value, priority: 0 },
+            Function::Enqueue(value) => Access::Insert { object, value },
             // It removes an unknown value.
             Function::Dequeue(_) if !seen => return false,
             Function::Dequeue(Some(value)) => Access::Remove { object, value },

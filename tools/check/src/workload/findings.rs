@@ -36,17 +36,6 @@ impl Findings {
         ops: &[OpId],
         reason: impl FnOnce() -> String,
     ) {
-        self.violation_of(anomaly, ops, &[Level::Invariant], reason);
-    }
-
-    /// Like [`Findings::violation`], for an anomaly that these levels forbid too.
-    pub fn violation_of(
-        &mut self,
-        anomaly: &'static str,
-        ops: &[OpId],
-        rules_out: &[Level],
-        reason: impl FnOnce() -> String,
-    ) {
         if self.is_full() {
             return;
         }
@@ -55,7 +44,7 @@ impl Findings {
         ops.dedup();
         let violation =
             Violation { anomaly, ops, reason: reason(), refutation: Refutation::Direct };
-        self.findings.push(Finding { violation, rules_out: rules_out.to_vec() });
+        self.findings.push(Finding { violation, rules_out: vec![Level::Invariant] });
     }
 
     pub fn statistic(&mut self, name: &str, figure: &dyn fmt::Display) {

@@ -11,23 +11,10 @@ pub enum Workload {
     CounterBounds,
     /// An added element stays in the set.
     SetFull,
-    /// Each enqueued value is dequeued.
-    TotalQueue,
-    /// All generated ids are different.
-    UniqueIds,
-    /// Reads of the same keys see writes in the same order.
-    LongFork,
 }
 
 impl Workload {
-    pub const ALL: [Workload; 6] = [
-        Workload::Bank,
-        Workload::CounterBounds,
-        Workload::SetFull,
-        Workload::TotalQueue,
-        Workload::UniqueIds,
-        Workload::LongFork,
-    ];
+    pub const ALL: [Workload; 3] = [Workload::Bank, Workload::CounterBounds, Workload::SetFull];
 
     /// The name on the command line.
     pub fn name(self) -> &'static str {
@@ -35,9 +22,6 @@ impl Workload {
             Workload::Bank => "bank",
             Workload::CounterBounds => "counter-bounds",
             Workload::SetFull => "set-full",
-            Workload::TotalQueue => "total-queue",
-            Workload::UniqueIds => "unique-ids",
-            Workload::LongFork => "long-fork",
         }
     }
 }
@@ -73,6 +57,6 @@ mod tests {
         for kind in Workload::ALL {
             assert_eq!(kind.name().parse(), Ok(kind));
         }
-        assert!("kafka".parse::<Workload>().unwrap_err().to_string().contains("total-queue"));
+        assert!("kafka".parse::<Workload>().unwrap_err().to_string().contains("set-full"));
     }
 }

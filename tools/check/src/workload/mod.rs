@@ -1,9 +1,8 @@
 //! Checks of single invariants.
 //!
 //! **Problem.** Some tests check less than consistency: is the total of all accounts constant, is
-//! every added element present, are all ids different? **Idea.** Each invariant needs one pass over
-//! the history. The rules are Jepsen's if they are certain; where Jepsen guesses, the verdict is
-//! unknown.
+//! every added element present? **Idea.** Each invariant needs one pass over the history. The rules
+//! are Jepsen's if they are certain; where Jepsen guesses, the verdict is unknown.
 //!
 //! **Invariant:** the operations of a violation also violate the invariant by themselves. If a
 //! history says nothing about the invariant, for example because no read succeeded, the verdict is
@@ -15,10 +14,7 @@ mod bank;
 mod counter_bounds;
 mod findings;
 mod kind;
-mod long_fork;
 mod set_full;
-mod total_queue;
-mod unique_ids;
 
 pub use bank::Bank;
 pub use kind::{NoSuchWorkload, Workload};
@@ -42,9 +38,6 @@ pub fn check(
         Workload::Bank => Bank::default().check(history, budget),
         Workload::CounterBounds => counter_bounds::check(history, budget),
         Workload::SetFull => SetFull::default().check(history, budget),
-        Workload::TotalQueue => total_queue::check(history, budget),
-        Workload::UniqueIds => unique_ids::check(history, budget),
-        Workload::LongFork => long_fork::check(history, budget),
     }
 }
 

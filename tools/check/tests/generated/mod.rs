@@ -46,17 +46,7 @@ fn confirm(history: &History, subject: Subject, report: &Report, seed: u64) {
     }
 }
 
-const KINDS: [Kind; 9] = [
-    Kind::Register,
-    Kind::MultiRegister,
-    Kind::Kv,
-    Kind::Counter,
-    Kind::Set,
-    Kind::Queue,
-    Kind::Stack,
-    Kind::PriorityQueue,
-    Kind::Mutex,
-];
+const KINDS: [Kind; 5] = [Kind::Register, Kind::Kv, Kind::Counter, Kind::Set, Kind::Queue];
 
 #[test]
 fn correct_histories_of_every_model_are_linearizable() {
@@ -304,7 +294,7 @@ fn a_violation_ends_with_the_first_impossible_result() {
 
 #[test]
 fn the_model_of_a_history_is_detected() {
-    for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::MultiRegister) {
+    for kind in Kind::ALL {
         let inferred = Subject::infer(&generate::objects(&Objects::new(kind, 1))).unwrap();
         assert_eq!(inferred.subject, Subject::Objects(kind), "{inferred}");
     }

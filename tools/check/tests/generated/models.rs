@@ -73,7 +73,6 @@ fn histories_of_one_client_are_legal_unless_results_are_changed() {
                 }
             }
         }
-        // Some changed results are valid too: among equal priorities, any element may be removed.
         assert_coverage!(
             spoiled >= 60 && found * 100 >= spoiled * 90,
             "{kind}: {found} of {spoiled}"

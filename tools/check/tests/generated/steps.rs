@@ -3,7 +3,7 @@
 use super::generate::{Fault, Transactions, transactions};
 use quorate_check::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
 use quorate_check::limits::Budget;
-use quorate_check::model::{Access, Algorithm, Calls, Kind, RateLimiter};
+use quorate_check::model::{Access, Calls, Kind};
 use quorate_check::txn;
 
 /// Process, function, input, output.
@@ -134,23 +134,6 @@ fn equal_texts_are_equal_states_however_they_were_written() {
 }
 
 #[test]
-fn registers_without_common_transactions_are_separate_objects() {
-    let write = |a, b| l([l([t("w"), n(a), n(1)]), l([t("w"), n(b), n(1)])]);
-    let steps =
-        [(0, "txn", write(1, 2), NIL), (0, "txn", write(3, 4), NIL), (0, "txn", write(2, 5), NIL)];
-    let Calls { model, items } = parse(Kind::MultiRegister, &steps);
-    let objects: Vec<_> = items.iter().map(|item| model.object(item.call)).collect();
-    assert_eq!(objects[0], objects[2]);
-    assert_ne!(objects[0], objects[1]);
-    let read = |a, b| (0, "txn", NIL, l([l([t("r"), n(1), a]), l([t("r"), n(2), b])]));
-    check(
-        Kind::MultiRegister,
-        &[(0, "txn", write(1, 2), NIL), read(n(1), n(1)), read(n(1), NIL)],
-        3,
-    );
-}
-
-#[test]
 fn counters_and_sets() {
     let add = (0, "add", n(5), n(5));
     let inc = (0, "inc", NIL, n(6));
@@ -175,7 +158,7 @@ fn counters_and_sets() {
 }
 
 #[test]
-fn queues_and_stacks() {
+fn queues() {
     let step = |f, input, output| (0, f, input, output);
     let put = |value| step("enqueue", n(value), NIL);
     let take = |value| step("dequeue", NIL, value);
@@ -184,32 +167,11 @@ fn queues_and_stacks() {
         &[put(1), put(2), take(n(1)), put(3), take(n(2)), take(n(3)), take(NIL), take(n(1))],
         8,
     );
-    let push = |value| step("push", n(value), NIL);
-    let pop = |value| step("pop", NIL, value);
-    check(Kind::Stack, &[push(1), push(2), pop(n(2)), pop(n(1)), pop(NIL), pop(n(1))], 6);
-    let insert = |priority, value| step("insert", l([n(priority), t(value)]), NIL);
-    let least = |value| step("delete-min", NIL, value);
-    let ties =
-        [insert(2, "a"), insert(1, "b"), insert(1, "c"), least(t("c")), least(l([n(1), t("b")]))];
-    check(Kind::PriorityQueue, &ties, 0);
-    check(Kind::PriorityQueue, &[insert(2, "a"), insert(1, "b"), least(t("a"))], 3);
-    check(
-        Kind::PriorityQueue,
-        &[step("insert", n(4), NIL), step("insert", n(3), NIL), least(n(3))],
-        0,
-    );
 }
 
 #[test]
 fn locks() {
     let step = |process, f, output| (process, f, NIL, output);
-    check(
-        Kind::Mutex,
-        &[step(0, "acquire", NIL), step(1, "acquire", NO), step(1, "release", NO)],
-        0,
-    );
-    check(Kind::Mutex, &[step(0, "acquire", NIL), step(0, "acquire", NIL)], 2);
-    check(Kind::Mutex, &[step(0, "acquire", NIL), step(1, "release", NIL)], 2);
     let fence = |token| Value::map([(Value::Keyword("fence".into()), n(token))]);
     let taken = [step(0, "acquire", fence(4)), step(0, "release", NIL), step(1, "acquire", n(5))];
     check(Kind::FencedLock, &taken, 0);
@@ -224,31 +186,6 @@ fn locks() {
         &[guarded(3, YES), guarded(3, YES), guarded(2, NO), guarded(2, YES)],
         4,
     );
-}
-
-#[test]
-fn rates_are_limited() {
-    let allow = |now, output| (0, "allow", n(now), output);
-    let limiter = |algorithm, steps: &[Step<'_>]| {
-        Calls::parse(RateLimiter::new(algorithm, 2, 10), &history(steps)).unwrap()
-    };
-    let check = |algorithm, steps: &[Step<'_>], expect| {
-        assert_eq!(refused(&limiter(algorithm, steps)), expect, "{algorithm:?} {steps:?}");
-    };
-    let two = || [allow(5, YES), allow(9, YES)];
-    let then = |last| [&two()[..], &[last]].concat();
-    check(Algorithm::SlidingWindow, &then(allow(14, NO)), 0);
-    check(Algorithm::SlidingWindow, &then(allow(15, YES)), 0);
-    check(Algorithm::SlidingWindow, &then(allow(14, YES)), 3);
-    check(Algorithm::SlidingWindow, &then(allow(15, NO)), 3);
-    // The clock must not go backwards.
-    check(Algorithm::SlidingWindow, &then(allow(0, YES)), 3);
-    check(Algorithm::FixedWindow, &then(allow(10, YES)), 0);
-    check(Algorithm::FixedWindow, &then(allow(9, YES)), 3);
-    // Calls at 5 and 9 leave 0.8 tokens at 9, and a whole one at 10.
-    check(Algorithm::TokenBucket, &then(allow(9, NO)), 0);
-    check(Algorithm::TokenBucket, &then(allow(10, YES)), 0);
-    check(Algorithm::TokenBucket, &then(allow(10, NO)), 3);
 }
 
 #[test]

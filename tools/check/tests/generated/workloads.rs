@@ -1,12 +1,11 @@
 //! Tests the workloads with examples and simple reference implementations.
 
-use super::generate::{Fault, Rng, Transactions, transactions};
+use super::generate::Rng;
 use quorate_check::history::{
     Builder, History, Invoke, OpId, Order, Outcome, Return, Stamp, Value,
 };
 use quorate_check::level::Level;
 use quorate_check::limits::Budget;
-use quorate_check::txn;
 use quorate_check::verdict::{Report, Verdict, VerdictKind};
 use quorate_check::workload::{self, Bank, SetFull, Workload};
 use quorate_testkit::seeds;
@@ -94,18 +93,6 @@ fn ints(numbers: &[i64]) -> Value {
 const NIL: Value = Value::Nil;
 
 #[test]
-fn ids_are_unique() {
-    let given = |id| ("generate", NIL, id, Done);
-    let check = |ops: &[_], expect, names: &[&str]| {
-        check(Workload::UniqueIds, &in_turn(ops), expect, names)
-    };
-    check(&[given(int(1)), given(int(2))], VerdictKind::Holds, &[]);
-    check(&[given(int(1)), given(int(2)), given(int(1))], VerdictKind::Violated, &["duplicate id"]);
-    check(&[given(int(1)), ("generate", NIL, NIL, Info)], VerdictKind::Holds, &[]);
-    check(&[("generate", NIL, NIL, Fail)], VerdictKind::Unknown, &[]);
-}
-
-#[test]
 fn a_counter_stays_within_its_bounds() {
     let add = |delta, outcome| ("add", int(delta), NIL, outcome);
     let read = |value| ("read", NIL, int(value), Done);
@@ -170,35 +157,6 @@ fn a_bank_keeps_its_total() {
 }
 
 #[test]
-fn enqueued_values_are_dequeued() {
-    let put = |value, outcome| ("enqueue", int(value), NIL, outcome);
-    let take = |value| ("dequeue", NIL, value, Done);
-    let drain = |values: &[i64]| ("drain", NIL, ints(values), Done);
-    let check = |ops: &[_], expect, names: &[&str]| {
-        check(Workload::TotalQueue, &in_turn(ops), expect, names)
-    };
-    check(&[put(1, Done), put(2, Info), take(int(2)), drain(&[1])], VerdictKind::Holds, &[]);
-    check(&[put(1, Done), put(2, Done), drain(&[1])], VerdictKind::Violated, &["lost value"]);
-    check(&[put(1, Done), take(NIL)], VerdictKind::Violated, &["lost value"]);
-    check(&[put(1, Done), take(int(3))], VerdictKind::Violated, &["unexpected value"]);
-    check(&[put(1, Fail), take(int(1))], VerdictKind::Violated, &["unexpected value"]);
-    // The queue was never found empty, or only before.
-    check(&[put(1, Done), put(2, Done), take(int(1))], VerdictKind::Unknown, &[]);
-    check(&[drain(&[]), put(1, Done), put(2, Done), take(int(1))], VerdictKind::Unknown, &[]);
-    // A dequeue with unknown outcome may have removed one value, but not two.
-    let doubt = || ("dequeue", NIL, NIL, Info);
-    check(&[put(1, Done), doubt(), drain(&[])], VerdictKind::Unknown, &[]);
-    check(
-        &[put(1, Done), put(2, Done), doubt(), drain(&[])],
-        VerdictKind::Violated,
-        &["lost value"],
-    );
-    let twice = judge(Workload::TotalQueue, &in_turn(&[put(1, Done), take(int(1)), take(int(1))]));
-    assert_eq!(verdict_kind(&twice), VerdictKind::Holds);
-    assert!(twice.statistics.contains(&("duplicated".to_owned(), "1".to_owned())));
-}
-
-#[test]
 fn an_element_that_was_added_stays() {
     let add = |value, outcome| ("add", int(value), NIL, outcome);
     let read = |values: &[i64]| ("read", NIL, ints(values), Done);
@@ -234,49 +192,6 @@ fn an_element_that_was_added_stays() {
         Operation("2", "read", NIL, ints(&[]), Done, 12, 14),
     ];
     assert_eq!(verdict_kind(&judge(Workload::SetFull, &history(&operations))), VerdictKind::Holds);
-}
-
-fn write(key: i64) -> (&'static str, Value, Value, Outcome) {
-    let mop = Value::list([Value::list([Value::Keyword("w".into()), int(key), int(1)])]);
-    ("write", mop.clone(), mop, Done)
-}
-
-fn read(seen: &[(i64, Value)]) -> (&'static str, Value, Value, Outcome) {
-    let mops = |is_seen: bool| {
-        Value::list(seen.iter().map(|(key, value)| {
-            Value::list([
-                Value::Keyword("r".into()),
-                int(*key),
-                if is_seen { value.clone() } else { NIL },
-            ])
-        }))
-    };
-    ("read", mops(false), mops(true), Done)
-}
-
-#[test]
-fn long_forks_are_found() {
-    let check =
-        |ops: &[_], expect, names: &[&str]| check(Workload::LongFork, &in_turn(ops), expect, names);
-    let only_x = read(&[(0, int(1)), (1, NIL)]);
-    let only_y = read(&[(0, NIL), (1, int(1))]);
-    let both = read(&[(1, int(1)), (0, int(1))]);
-    check(&[write(0), write(1), only_x.clone(), both], VerdictKind::Holds, &[]);
-    check(&[write(0), write(1), only_x.clone(), only_y], VerdictKind::Violated, &["long fork"]);
-    check(&[write(1), only_x], VerdictKind::Violated, &["garbage read"]);
-    check(&[write(0), write(0)], VerdictKind::Unknown, &[]);
-
-    let options = Transactions {
-        fault: Some((Fault::LongFork, 1)),
-        txns: 0,
-        ..Transactions::new(txn::Kind::RwRegister, 1)
-    };
-    let report = judge(
-        Workload::LongFork,
-        &transactions(&Transactions { txns: 1, max_mops_per_txn: 1, ..options }),
-    );
-    assert_eq!(anomalies(&report), ["long fork"]);
-    assert_eq!(report.findings[0].violation.ops.len(), 4);
 }
 
 /// Random operations of a few clients.
@@ -387,82 +302,10 @@ fn set_full_counts_what_the_definition_says() {
 }
 
 #[test]
-fn forks_are_found_as_by_comparing_all_pairs() {
-    for seed in seeds(300) {
-        let mut rng = Rng::new(seed);
-        let mut ops = vec![write(0), write(1), write(2)];
-        for _ in 0..4 {
-            let mut seen = |key| (key, if rng.percent(50) { int(1) } else { NIL });
-            ops.push(read(&[seen(0), seen(1), seen(2)]));
-        }
-        let values = |op: &(&str, Value, Value, Outcome)| {
-            let mops = op.2.as_list().map(<[Value]>::to_vec).unwrap_or_default();
-            let is_seen = |mop: &Value| mop.as_list().is_some_and(|mop| !mop[2].is_nil());
-            mops.iter().map(is_seen).collect::<Vec<bool>>()
-        };
-        let reads: Vec<Vec<bool>> = ops[3..].iter().map(values).collect();
-        let below = |a: &[bool], b: &[bool]| a.iter().zip(b).all(|(a, b)| a <= b);
-        let forks = reads.iter().any(|a| reads.iter().any(|b| !below(a, b) && !below(b, a)));
-        let history = in_turn(&ops);
-        let report = judge(Workload::LongFork, &history);
-        assert_eq!(verdict_kind(&report) == VerdictKind::Violated, forks, "seed {seed}");
-        confirm(Workload::LongFork, &history, &report);
-    }
-}
-
-#[test]
-fn queue_figures_are_those_of_multisets() {
-    for seed in seeds(300) {
-        let mut rng = Rng::new(seed);
-        let history = random(&mut rng, 14, |rng| match rng.below(8) {
-            0..4 => ("enqueue", int(rng.below(6) as i64), NIL),
-            4..7 => ("dequeue", NIL, if rng.percent(90) { int(rng.below(7) as i64) } else { NIL }),
-            _ => ("drain", NIL, ints(&[rng.below(6) as i64])),
-        });
-        let puts = |value: &Value, outcomes: &[Outcome]| {
-            let of = history
-                .ops
-                .iter()
-                .filter(|op| &*op.f == "enqueue" && outcomes.contains(&op.outcome));
-            of.filter(|op| op.input == *value).count()
-        };
-        let taken = |value: &Value| {
-            let of = history.ops.iter().filter(|op| &*op.f != "enqueue" && op.outcome == Done);
-            of.filter(|op| op.output == *value || op.output == Value::list([value.clone()])).count()
-        };
-        let mut unexpected = 0;
-        let mut duplicated = 0;
-        let mut recovered = 0;
-        let mut not_out = 0;
-        for value in (0..7).map(int) {
-            let sure = puts(&value, &[Done]);
-            let tried = puts(&value, &[Done, Info]);
-            let out = taken(&value);
-            unexpected += if tried == 0 { out } else { 0 };
-            duplicated += if tried == 0 { 0 } else { out.saturating_sub(tried) };
-            recovered += out.min(tried).saturating_sub(sure);
-            not_out += sure.saturating_sub(out);
-        }
-        let report = judge(Workload::TotalQueue, &history);
-        let figure = |name: &str| {
-            let direct_violation =
-                report.statistics.iter().find(|(direct_violation, _)| direct_violation == name);
-            direct_violation
-                .and_then(|(_, figure)| figure.parse::<usize>().ok())
-                .unwrap_or(usize::MAX)
-        };
-        let figures = [figure("unexpected"), figure("duplicated"), figure("recovered")];
-        assert_eq!(figures, [unexpected, duplicated, recovered], "seed {seed}");
-        assert_eq!(figure("lost") + figure("not dequeued"), not_out, "seed {seed}");
-        confirm(Workload::TotalQueue, &history, &report);
-    }
-}
-
-#[test]
 fn a_limit_makes_the_verdict_unknown() {
-    let history = in_turn(&[("generate", NIL, int(1), Done), ("generate", NIL, int(1), Done)]);
+    let history = in_turn(&[("add", int(1), NIL, Done), ("read", NIL, ints(&[]), Done)]);
     let report =
-        workload::check(Workload::UniqueIds, &history, &Budget::of_steps(1)).expect("ids only");
+        workload::check(Workload::SetFull, &history, &Budget::of_steps(1)).expect("adds and reads");
     assert_eq!(verdict_kind(&report), VerdictKind::Unknown);
     assert!(workload::check(Workload::Bank, &history, &Budget::unlimited()).is_err());
 }

@@ -10,7 +10,7 @@ use models::{Elements, Silent, Totals};
 use quorate_check::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
 use quorate_check::level::Level;
 use quorate_check::limits::Budget;
-use quorate_check::model::{Calls, Kind, Model, Queue, Register, Stack};
+use quorate_check::model::{Calls, Kind, Model, Queue, Register};
 use quorate_check::order::{ORDER_LEVELS, decide};
 use quorate_check::verdict::{Refutation, Verdict, VerdictKind, Witness};
 use quorate_testkit::{assert_coverage, seeds};
@@ -422,7 +422,7 @@ fn compare_and_set_agrees_with_the_definitions() {
 }
 
 /// Insertions of new values, and removals that return any of them or nothing.
-fn removals(rng: &mut Rng, shape: &[usize], [insert, remove]: [&'static str; 2]) -> Vec<Line> {
+fn removals(rng: &mut Rng, shape: &[usize]) -> Vec<Line> {
     let mut lines = Vec::new();
     let mut inserted = 0;
     for (session, length) in shape.iter().enumerate() {
@@ -430,11 +430,11 @@ fn removals(rng: &mut Rng, shape: &[usize], [insert, remove]: [&'static str; 2])
             let is_insert = rng.chance(1, 2);
             inserted += i64::from(is_insert);
             let (f, input) =
-                if is_insert { (insert, Value::Int(inserted)) } else { (remove, Value::Nil) };
+                if is_insert { ("enqueue", Value::Int(inserted)) } else { ("dequeue", Value::Nil) };
             lines.push((session, f, 0, input, Value::Nil, Outcome::Ok));
         }
     }
-    for line in lines.iter_mut().filter(|line| line.1 == remove && inserted > 0) {
+    for line in lines.iter_mut().filter(|line| line.1 == "dequeue" && inserted > 0) {
         if rng.chance(1, 2) {
             line.4 = Value::Int(rng.between(1, inserted as u64) as i64);
         }
@@ -443,12 +443,9 @@ fn removals(rng: &mut Rng, shape: &[usize], [insert, remove]: [&'static str; 2])
 }
 
 #[test]
-fn queues_and_stacks_agree_with_the_definitions() {
-    let draw = |names| move |rng: &mut Rng, shape: &[usize]| removals(rng, shape, names);
-    let queues = many(&Queue::default(), 300, &SHAPES[..2], draw(["enqueue", "dequeue"]));
-    let stacks = many(&Stack::default(), 300, &SHAPES[..2], draw(["push", "pop"]));
-    for (level, tally) in ORDER_LEVELS.iter().flat_map(|level| [(level, &queues), (level, &stacks)])
-    {
+fn queues_agree_with_the_definitions() {
+    let tally = many(&Queue::default(), 300, &SHAPES[..2], removals);
+    for level in ORDER_LEVELS.iter() {
         assert_coverage!(tally[&(*level, VerdictKind::Holds)] > 20, "{tally:?}");
         assert_coverage!(tally[&(*level, VerdictKind::Violated)] > 20, "{tally:?}");
     }

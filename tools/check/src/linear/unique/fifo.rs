@@ -31,12 +31,27 @@ use super::blame::{by_time, edge, violation};
 use super::gather::{Event, NEVER};
 use super::numbers::NOTHING;
 use super::presence::place_empties;
-use super::stored::{Contents, Stored};
+use super::stored::{Contents, Stored, pair};
 use crate::history::OpId;
 use crate::limits::{Budget, Exhausted};
 use crate::verdict::{Refutation, Relation, Violation};
 
-pub(super) fn order(contents: Contents, events: &[Event], budget: &Budget<'_>) -> Decided {
+/// The memory for an event, its value, and its entries in the sorted lists.
+const BYTES_PER_EVENT: usize = size_of::<Event>() + 2 * size_of::<Stored>() + 64;
+
+/// `None` if a value was inserted twice.
+pub(super) fn decide(events: &[Event], budget: &Budget<'_>) -> Option<Decided> {
+    let _held = match budget.hold((events.len() * BYTES_PER_EVENT) as u64) {
+        Ok(held) => held,
+        Err(exhausted) => return Some(Err(exhausted)),
+    };
+    Some(match pair(events)? {
+        Ok(contents) => order(contents, events, budget),
+        Err(violation) => Ok(Err(violation)),
+    })
+}
+
+fn order(contents: Contents, events: &[Event], budget: &Budget<'_>) -> Decided {
     let Contents { mut values, empties } = contents;
     let placed = match place_empties(&values, &empties, events) {
         Ok(placed) => placed,
@@ -50,7 +65,6 @@ pub(super) fn order(contents: Contents, events: &[Event], budget: &Budget<'_>) -
     values.extend(placed.into_iter().map(|(at, empty)| Stored {
         insert: empty,
         remove: empty,
-        priority: 0,
         insert_from: at,
         insert_until: at,
         remove_from: at,

@@ -43,7 +43,6 @@ pub(super) enum Action {
     },
     Insert {
         value: u32,
-        priority: i64,
     },
     Remove(u32),
     Empty,
@@ -134,9 +133,7 @@ fn action(accesses: &mut Vec<Access>, contents: &mut Vec<Box<[u32]>>) -> Option<
     Some(match access {
         Access::Read { value, .. } => (Action::Read(value.unwrap_or(INITIAL)), Family::Register),
         Access::Write { value, .. } => (Action::Write(value), Family::Register),
-        Access::Insert { value, priority, .. } => {
-            (Action::Insert { value, priority }, Family::Container)
-        }
+        Access::Insert { value, .. } => (Action::Insert { value }, Family::Container),
         Access::Remove { value, .. } => (Action::Remove(value), Family::Container),
         Access::Empty { .. } => (Action::Empty, Family::Container),
         Access::Add { value, .. } => (Action::Add(value), elements(None)),

@@ -11,8 +11,6 @@
 //! |---|---|---|
 //! | register, with compare-and-set | `register` | O(n log n) |
 //! | queue | `fifo` | O(n log n) |
-//! | stack | `lifo` | O(n log n) |
-//! | priority queue | `priority` | O(n log n) |
 //! | set and list that only grow | `elements` | O(n log n) plus the size of all reads |
 //!
 //! **Invariant:** a method that is not certain returns `None`, and a search decides. Operations of
@@ -28,13 +26,10 @@ mod elements;
 mod elements_blame;
 mod fifo;
 mod gather;
-mod lifo;
 mod numbers;
 mod presence;
-mod priority;
 mod register;
 mod stored;
-mod tree;
 
 use crate::history::OpId;
 use crate::limits::{Budget, Exhausted};
@@ -53,11 +48,7 @@ pub fn decide(model: &dyn ErasedModel, items: &[Item], budget: &Budget<'_>) -> O
     let events = &gathered.events;
     let decided = match (gathered.family, model.discipline()) {
         (Family::Register, _) => register::decide(events, budget)?,
-        (Family::Container, Discipline::Fifo) => stored::decide(events, 64, fifo::order, budget)?,
-        (Family::Container, Discipline::Lifo) => stored::decide(events, 128, lifo::order, budget)?,
-        (Family::Container, Discipline::Priority) => {
-            stored::decide(events, 96, priority::order, budget)?
-        }
+        (Family::Container, Discipline::Fifo) => fifo::decide(events, budget)?,
         (Family::Elements { ordered: None | Some(false) }, Discipline::Set) => {
             elements::decide(events, &gathered.contents, false, budget)?
         }

@@ -15,13 +15,13 @@ use crate::verdict::{Refutation, Violation};
 
 /// A union of open intervals.
 #[derive(Default)]
-pub(super) struct Presence {
+struct Presence {
     spans: Vec<(u32, u32)>,
 }
 
 impl Presence {
     /// The union of the spans of these values.
-    pub fn of<'v>(values: impl IntoIterator<Item = &'v Stored>) -> Self {
+    fn of<'v>(values: impl IntoIterator<Item = &'v Stored>) -> Self {
         let mut all: Vec<(u32, u32)> = values.into_iter().filter_map(Stored::presence).collect();
         all.sort_unstable();
         let mut spans: Vec<(u32, u32)> = Vec::new();
@@ -35,7 +35,7 @@ impl Presence {
     }
 
     /// The first time from `at` on that is in no span.
-    pub fn free_from(&self, at: u32) -> u32 {
+    fn free_from(&self, at: u32) -> u32 {
         let after = self.spans.partition_point(|(low, _)| *low < at);
         match after.checked_sub(1).map(|last| self.spans[last]) {
             Some((_, high)) if at < high => high,
@@ -49,7 +49,7 @@ impl Presence {
 ///
 /// # Panics
 /// If the values together do not cover this range.
-pub(super) fn cover<'v>(
+fn cover<'v>(
     values: impl IntoIterator<Item = &'v Stored>,
     from: u32,
     until: u32,

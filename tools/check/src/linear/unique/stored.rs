@@ -1,13 +1,11 @@
-//! The values of a queue, stack or priority queue, with their insertions and removals.
+//! The values of a queue, with their insertions and removals.
 //!
 //! **Invariant:** each value was inserted once and removed at most once. No removal returned before
 //! the insertion was called. A value that was never removed has the removal time [`NEVER`].
 
-use super::Decided;
 use super::blame::{by_time, edge, violation};
 use super::gather::{Action, Event, NEVER};
 use super::numbers::{NOTHING, Numbers};
-use crate::limits::Budget;
 use crate::verdict::{Refutation, Relation, Violation};
 
 /// A value with the positions and the intervals of its operations.
@@ -16,7 +14,6 @@ pub(super) struct Stored {
     pub insert: u32,
     /// [`NOTHING`] if it was never removed.
     pub remove: u32,
-    pub priority: i64,
     pub insert_from: u32,
     pub insert_until: u32,
     pub remove_from: u32,
@@ -42,43 +39,23 @@ pub(super) struct Contents {
     pub empties: Vec<u32>,
 }
 
-/// Matches insertions with removals, and calls `order` to decide. `order` needs `bytes_each` bytes
-/// per event. `None` if a value was inserted twice.
-pub(super) fn decide(
-    events: &[Event],
-    bytes_each: usize,
-    order: fn(Contents, &[Event], &Budget<'_>) -> Decided,
-    budget: &Budget<'_>,
-) -> Option<Decided> {
-    let bytes = (events.len() * (size_of::<Event>() + 2 * size_of::<Stored>() + bytes_each)) as u64;
-    let _held = match budget.hold(bytes) {
-        Ok(held) => held,
-        Err(exhausted) => return Some(Err(exhausted)),
-    };
-    Some(match pair(events)? {
-        Ok(contents) => order(contents, events, budget),
-        Err(violation) => Ok(Err(violation)),
-    })
-}
-
 /// Matches insertions with removals. `None` if a value was inserted twice.
-fn pair(events: &[Event]) -> Option<Result<Contents, Box<Violation>>> {
+pub(super) fn pair(events: &[Event]) -> Option<Result<Contents, Box<Violation>>> {
     let inserted = |event: &Event| match event.action {
-        Action::Insert { value, .. } => Some(value),
+        Action::Insert { value } => Some(value),
         _ => None,
     };
     let mut numbers = Numbers::of(events.iter().filter_map(inserted));
     let mut values = Vec::new();
     let mut empties = Vec::new();
     for (at, event) in events.iter().enumerate() {
-        let Action::Insert { value, priority } = event.action else { continue };
+        let Action::Insert { value } = event.action else { continue };
         if numbers.put(value, values.len() as u32) != NOTHING {
             return None;
         }
         values.push(Stored {
             insert: at as u32,
             remove: NOTHING,
-            priority,
             insert_from: event.from,
             insert_until: event.until,
             remove_from: NEVER,

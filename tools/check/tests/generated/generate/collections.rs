@@ -1,11 +1,10 @@
-//! Sets, queues, stacks, priority queues and leaderboards.
+//! Sets, queues and leaderboards.
 
 use super::object::{Draw, Object, Request};
 use super::rng::Rng;
 use quorate_check::history::Value;
 use rustc_hash::FxHashMap;
-use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 pub(super) struct Sets {
     draw: Draw,
@@ -19,7 +18,7 @@ impl Sets {
 }
 
 impl Object for Sets {
-    fn choose(&mut self, _: u32, key: u32, _: u64, rng: &mut Rng) -> Request {
+    fn choose(&mut self, _: u32, key: u32, rng: &mut Rng) -> Request {
         if self.draw.is_read(rng) {
             return Request { f: "read", key, input: Value::Nil };
         }
@@ -61,7 +60,7 @@ impl Queues {
 }
 
 impl Object for Queues {
-    fn choose(&mut self, _: u32, key: u32, _: u64, rng: &mut Rng) -> Request {
+    fn choose(&mut self, _: u32, key: u32, rng: &mut Rng) -> Request {
         if self.draw.is_read(rng) {
             return Request { f: "dequeue", key, input: Value::Nil };
         }
@@ -74,68 +73,6 @@ impl Object for Queues {
             return queue.pop_front().unwrap_or_default();
         }
         queue.push_back(request.input.clone());
-        Value::Nil
-    }
-}
-
-pub(super) struct Stacks {
-    draw: Draw,
-    values: FxHashMap<u32, Vec<Value>>,
-}
-
-impl Stacks {
-    pub fn new(draw: Draw) -> Self {
-        Stacks { draw, values: FxHashMap::default() }
-    }
-}
-
-impl Object for Stacks {
-    fn choose(&mut self, _: u32, key: u32, _: u64, rng: &mut Rng) -> Request {
-        if self.draw.is_read(rng) {
-            return Request { f: "pop", key, input: Value::Nil };
-        }
-        Request { f: "push", key, input: self.draw.value(rng) }
-    }
-
-    fn apply(&mut self, _: u32, request: &Request, _: bool) -> Value {
-        let stack = self.values.entry(request.key).or_default();
-        if request.f == "pop" {
-            return stack.pop().unwrap_or_default();
-        }
-        stack.push(request.input.clone());
-        Value::Nil
-    }
-}
-
-pub(super) struct PriorityQueues {
-    draw: Draw,
-    values: FxHashMap<u32, BinaryHeap<Reverse<(i64, Value)>>>,
-}
-
-impl PriorityQueues {
-    pub fn new(draw: Draw) -> Self {
-        PriorityQueues { draw, values: FxHashMap::default() }
-    }
-}
-
-impl Object for PriorityQueues {
-    fn choose(&mut self, _: u32, key: u32, _: u64, rng: &mut Rng) -> Request {
-        if self.draw.is_read(rng) {
-            return Request { f: "delete-min", key, input: Value::Nil };
-        }
-        let priority = Value::Int(rng.below(20) as i64);
-        Request { f: "insert", key, input: Value::list([priority, self.draw.value(rng)]) }
-    }
-
-    fn apply(&mut self, _: u32, request: &Request, _: bool) -> Value {
-        let queue = self.values.entry(request.key).or_default();
-        if request.f == "delete-min" {
-            let Some(Reverse((priority, value))) = queue.pop() else { return Value::Nil };
-            return Value::list([Value::Int(priority), value]);
-        }
-        if let Some((Value::Int(priority), value)) = request.input.as_pair() {
-            queue.push(Reverse((*priority, value.clone())));
-        }
         Value::Nil
     }
 }
@@ -156,7 +93,7 @@ fn member(rng: &mut Rng) -> Value {
 }
 
 impl Object for Leaderboards {
-    fn choose(&mut self, _: u32, key: u32, _: u64, rng: &mut Rng) -> Request {
+    fn choose(&mut self, _: u32, key: u32, rng: &mut Rng) -> Request {
         let (f, input) = if self.draw.is_read(rng) {
             match rng.below(3) {
                 0 => ("score", member(rng)),

@@ -1,4 +1,4 @@
-//! Counters, locks and rate limiters.
+//! Counters and locks.
 
 use super::object::{Draw, Object, Request};
 use super::rng::Rng;
@@ -17,7 +17,7 @@ impl Counters {
 }
 
 impl Object for Counters {
-    fn choose(&mut self, _: u32, key: u32, _: u64, rng: &mut Rng) -> Request {
+    fn choose(&mut self, _: u32, key: u32, rng: &mut Rng) -> Request {
         if self.draw.is_read(rng) {
             return Request { f: "read", key, input: Value::Nil };
         }
@@ -49,30 +49,6 @@ impl Object for Counters {
 }
 
 #[derive(Default)]
-pub(super) struct Mutexes {
-    owners: FxHashMap<u32, u32>,
-}
-
-impl Object for Mutexes {
-    fn choose(&mut self, process: u32, key: u32, _: u64, rng: &mut Rng) -> Request {
-        let holds = self.owners.get(&key) == Some(&process);
-        let f = if holds != rng.percent(10) { "release" } else { "acquire" };
-        Request { f, key, input: Value::Nil }
-    }
-
-    fn apply(&mut self, process: u32, request: &Request, _: bool) -> Value {
-        let owner = self.owners.get(&request.key).copied();
-        let fits = if request.f == "acquire" { owner.is_none() } else { owner == Some(process) };
-        match (fits, request.f) {
-            (true, "acquire") => drop(self.owners.insert(request.key, process)),
-            (true, _) => drop(self.owners.remove(&request.key)),
-            (false, _) => {}
-        }
-        Value::Bool(fits)
-    }
-}
-
-#[derive(Default)]
 pub(super) struct FencedLocks {
     locks: FxHashMap<u32, FencedLock>,
     /// The last token that each process received, by process and key.
@@ -87,7 +63,7 @@ struct FencedLock {
 }
 
 impl Object for FencedLocks {
-    fn choose(&mut self, process: u32, key: u32, _: u64, rng: &mut Rng) -> Request {
+    fn choose(&mut self, process: u32, key: u32, rng: &mut Rng) -> Request {
         let known = self.known.get(&(process, key));
         let holds = self.locks.get(&key).is_some_and(|lock| lock.owner == Some(process));
         match (known, rng.below(10)) {
@@ -128,34 +104,5 @@ impl Object for FencedLocks {
                 Value::Bool(admitted)
             }
         }
-    }
-}
-
-/// Sliding windows.
-#[derive(Default)]
-pub(super) struct RateLimiters {
-    admitted: FxHashMap<u32, Vec<i64>>,
-}
-
-const LIMIT: usize = 3;
-const WINDOW: i64 = 10;
-
-impl Object for RateLimiters {
-    fn choose(&mut self, _: u32, key: u32, now: u64, _: &mut Rng) -> Request {
-        let input = [now as i64, LIMIT as i64, WINDOW];
-        Request { f: "allow", key, input: Value::list(input.map(Value::Int)) }
-    }
-
-    fn apply(&mut self, _: u32, request: &Request, _: bool) -> Value {
-        let parts = request.input.as_list().unwrap_or_default();
-        let named = parts.first().and_then(Value::as_int).unwrap_or_default();
-        let admitted = self.admitted.entry(request.key).or_default();
-        let now = admitted.last().map_or(named, |last| named.max(*last));
-        admitted.retain(|at| *at > now - WINDOW);
-        let is_admitted = admitted.len() < LIMIT;
-        if is_admitted {
-            admitted.push(now);
-        }
-        Value::Bool(is_admitted)
     }
 }

@@ -12,8 +12,8 @@ pub(super) struct Request {
 
 /// All objects of one kind, by key.
 pub(super) trait Object {
-    /// Chooses the next call of client `process` on the object `key`. `now` increases with each call.
-    fn choose(&mut self, process: u32, key: u32, now: u64, rng: &mut Rng) -> Request;
+    /// Chooses the next call of client `process` on the object `key`.
+    fn choose(&mut self, process: u32, key: u32, rng: &mut Rng) -> Request;
 
     /// Executes a call and returns its result. `received` says whether the client will receive it.
     fn apply(&mut self, process: u32, request: &Request, received: bool) -> Value;

@@ -1,9 +1,9 @@
 //! Simulates concurrent clients of one kind of object.
 
-use super::collections::{Leaderboards, PriorityQueues, Queues, Sets, Stacks};
-use super::numbers::{Counters, FencedLocks, Mutexes, RateLimiters};
+use super::collections::{Leaderboards, Queues, Sets};
+use super::numbers::{Counters, FencedLocks};
 use super::object::{Draw, Object, Request};
-use super::registers::{Kvs, MultiRegisters, Registers};
+use super::registers::{Kvs, Registers};
 use super::rng::Rng;
 use quorate_check::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
 use quorate_check::model::Kind;
@@ -56,16 +56,11 @@ fn object(options: &Objects) -> Box<dyn Object> {
     let draw = Draw { domain, read_percent, plain, next: 0 };
     match options.kind {
         Kind::Register => Box::new(Registers::new(draw)),
-        Kind::MultiRegister => Box::new(MultiRegisters::new(draw, options.keys)),
         Kind::Kv => Box::new(Kvs::new(draw)),
         Kind::Counter => Box::new(Counters::new(draw)),
         Kind::Set => Box::new(Sets::new(draw)),
         Kind::Queue => Box::new(Queues::new(draw)),
-        Kind::Stack => Box::new(Stacks::new(draw)),
-        Kind::PriorityQueue => Box::new(PriorityQueues::new(draw)),
-        Kind::Mutex => Box::new(Mutexes::default()),
         Kind::FencedLock => Box::new(FencedLocks::default()),
-        Kind::RateLimiter => Box::new(RateLimiters::default()),
         Kind::Leaderboard => Box::new(Leaderboards::new(draw)),
     }
 }
@@ -146,7 +141,7 @@ impl<'a> Simulation<'a> {
 
     fn call(&mut self, process: u32) -> Client {
         let key = self.rng.below(self.options.keys.into()) as u32;
-        let request = self.object.choose(process, key, self.calls as u64, &mut self.rng);
+        let request = self.object.choose(process, key, &mut self.rng);
         self.calls += 1;
         let Objects { info_permille, fail_permille, .. } = *self.options;
         let outcome = match self.rng.below(1000) as u32 {
@@ -155,7 +150,7 @@ impl<'a> Simulation<'a> {
             _ => Outcome::Ok,
         };
         let f = self.functions.entry(request.f).or_insert_with(|| request.f.into());
-        let names_keys = self.options.keys > 1 && self.options.kind != Kind::MultiRegister;
+        let names_keys = self.options.keys > 1;
         let call = Invoke {
             process: &self.names[process as usize],
             session: None,

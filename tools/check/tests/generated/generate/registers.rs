@@ -1,4 +1,4 @@
-//! Registers, text by key, and registers that one operation can change together.
+//! Registers, and text by key.
 
 use super::object::{Draw, Object, Request};
 use super::rng::Rng;
@@ -22,7 +22,7 @@ impl Registers {
 }
 
 impl Object for Registers {
-    fn choose(&mut self, _: u32, key: u32, _: u64, rng: &mut Rng) -> Request {
+    fn choose(&mut self, _: u32, key: u32, rng: &mut Rng) -> Request {
         if self.draw.is_read(rng) {
             return Request { f: "read", key, input: Value::Nil };
         }
@@ -73,7 +73,7 @@ impl Kvs {
 }
 
 impl Object for Kvs {
-    fn choose(&mut self, _: u32, key: u32, _: u64, rng: &mut Rng) -> Request {
+    fn choose(&mut self, _: u32, key: u32, rng: &mut Rng) -> Request {
         if self.draw.is_read(rng) {
             return Request { f: "get", key, input: Value::Nil };
         }
@@ -116,46 +116,5 @@ impl Object for Kvs {
             }
         }
         Value::Nil
-    }
-}
-
-pub(super) struct MultiRegisters {
-    draw: Draw,
-    keys: u32,
-    values: FxHashMap<Value, Value>,
-}
-
-impl MultiRegisters {
-    pub fn new(draw: Draw, keys: u32) -> Self {
-        MultiRegisters { draw, keys, values: FxHashMap::default() }
-    }
-}
-
-impl Object for MultiRegisters {
-    fn choose(&mut self, _: u32, _: u32, _: u64, rng: &mut Rng) -> Request {
-        let len = if self.draw.plain { 1 } else { 1 + rng.below(3) };
-        let mops = (0..len).map(|_| {
-            let key = Value::Int(rng.below(self.keys.into()) as i64);
-            let is_read = self.draw.is_read(rng);
-            let (f, value) = if is_read { ("r", Value::Nil) } else { ("w", self.draw.value(rng)) };
-            Value::list([Value::Keyword(f.into()), key, value])
-        });
-        Request { f: "txn", key: 0, input: Value::list(mops) }
-    }
-
-    fn apply(&mut self, _: u32, request: &Request, _: bool) -> Value {
-        let mops = request.input.as_list().expect("a transaction is a list");
-        let done = mops.iter().map(|mop| match mop.as_list() {
-            Some([f, key, Value::Nil]) => {
-                let value = self.values.get(key).cloned().unwrap_or_default();
-                Value::list([f.clone(), key.clone(), value])
-            }
-            Some([_, key, value]) => {
-                self.values.insert(key.clone(), value.clone());
-                mop.clone()
-            }
-            _ => mop.clone(),
-        });
-        Value::list(done)
     }
 }
