@@ -39,7 +39,6 @@ jobs:
           - compat etcd-diff
           - compat etcd-programs
           - compat etcd-suite
-          - bench gateway-speed
           - trial health
           - compat kafka
           - compat kafka --tansu

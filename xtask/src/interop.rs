@@ -82,10 +82,6 @@ pub const COMPAT: &[Trial] = &[
 /// Measurements.
 pub const BENCH: &[Trial] = &[
     Trial {
-        name: "gateway-speed",
-        about: "compare `quorate service gateway` with nginx and HAProxy",
-    },
-    Trial {
         name: "instructions",
         about: "count the instructions of Redis commands, and fail above their limits",
     },

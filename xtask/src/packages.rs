@@ -18,12 +18,9 @@ enum Sign {
     Exists(&'static str),
 }
 
-const PACKAGES: [Package; 24] = [
+const PACKAGES: [Package; 21] = [
     Package { name: "valgrind", sign: Sign::Runs(&["valgrind", "--version"]) },
     Package { name: "faketime", sign: Sign::Runs(&["faketime", "--version"]) },
-    Package { name: "haproxy", sign: Sign::Runs(&["haproxy", "-v"]) },
-    Package { name: "nginx-light", sign: Sign::Runs(&["nginx", "-v"]) },
-    Package { name: "wrk", sign: Sign::Exists("/usr/bin/wrk") },
     Package { name: "etcd-client", sign: Sign::Runs(&["etcdctl", "version"]) },
     Package { name: "protobuf-compiler", sign: Sign::Runs(&["protoc", "--version"]) },
     Package {

@@ -19,7 +19,6 @@ mod etcd_diff;
 mod etcd_programs;
 mod etcd_suite;
 mod gameday;
-mod gateway_speed;
 mod healing;
 mod health;
 mod instructions;
@@ -62,7 +61,6 @@ const COMMANDS: [(&str, Run); 32] = [
     ("etcd-programs", etcd_programs::run),
     ("etcd-suite", etcd_suite::run),
     ("gameday", gameday::run),
-    ("gateway-speed", gateway_speed::run),
     ("healing", healing::run),
     ("health", health::run),
     ("instructions", instructions::run),
