@@ -117,11 +117,6 @@ impl RegionNetwork {
         self.shared.nodes.get(&member.id).map(|node| node.address.clone())
     }
 
-    /// Cuts a region off from all others. Another region that was cut off is connected again.
-    pub(crate) fn cut_off(&self, region: usize) {
-        self.shared.cut_off(region);
-    }
-
     /// Cuts the link between two regions, or connects them again.
     pub(crate) fn set_link(&self, [one, other]: Link, is_cut: bool) {
         self.shared.cut.send_modify(|cut| {
@@ -336,7 +331,7 @@ mod tests {
             assert!(has_arrived(&mut far, &hello(from)).await);
             nodes.push((near, far));
         }
-        network.cut_off(1);
+        network.shared.cut_off(1);
         for (near, _) in &mut nodes {
             near.write_all(b"data").await.unwrap();
         }

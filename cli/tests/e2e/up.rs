@@ -288,26 +288,6 @@ fn a_leaderboard_survives_the_loss_of_its_leader() {
 }
 
 #[test]
-#[ignore = "slow"]
-fn a_region_that_is_cut_off_keeps_what_its_levels_allow() {
-    let _turn = take_turn();
-    let dir = tempfile::tempdir().unwrap();
-    let chart = dir.path().join("partition.svg");
-    let response =
-        printed(&format!("demo partition --partition 4s --json --chart {}", chart.display()));
-    let response: Value = serde_json::from_str(&response).unwrap();
-    let regions = |keyspace: usize, what: &str| response["keyspaces"][keyspace][what].to_string();
-    for (keyspace, could_read, could_write) in
-        [(0, false, false), (1, true, false), (2, true, true), (3, true, true)]
-    {
-        assert_eq!(regions(keyspace, "could_read").contains("ap"), could_read, "{response:#}");
-        assert_eq!(regions(keyspace, "could_write").contains("ap"), could_write, "{response:#}");
-        assert_eq!(response["keyspaces"][keyspace]["verdict"], "holds", "{response:#}");
-    }
-    assert!(std::fs::read_to_string(chart).unwrap().contains("ap is cut off"));
-}
-
-#[test]
 fn levels_are_planned_or_refused() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("keyspaces.toml");

@@ -4,14 +4,12 @@ mod cascade;
 mod commit;
 mod leaderboard;
 mod orders;
-mod partition;
 
 use quorate_command::failure::Failure;
 
 /// Show a cluster at work, and what happens when a node or the network fails
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate demo partition
   quorate demo orders
   quorate demo cascade
   quorate demo commit
@@ -23,7 +21,6 @@ pub struct Args {
 
 #[derive(clap::Subcommand, Debug)]
 enum Demo {
-    Partition(partition::Args),
     Leaderboard(leaderboard::Args),
     Orders(orders::Args),
     Cascade(cascade::Args),
@@ -33,7 +30,6 @@ enum Demo {
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
         match self.what {
-            Demo::Partition(args) => args.run(),
             Demo::Leaderboard(args) => args.run(),
             Demo::Orders(args) => args.run(),
             Demo::Cascade(args) => args.run(),

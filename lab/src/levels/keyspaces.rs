@@ -1,4 +1,4 @@
-//! The four keyspaces of the demo. Clients do the same in all of them; only the declared level
+//! The four keyspaces of the lab. Clients do the same in all of them; only the declared level
 //! differs.
 
 use super::REGIONS;

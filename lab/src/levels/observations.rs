@@ -14,7 +14,7 @@ pub(crate) struct Request {
     pub(crate) is_write: bool,
     /// What a write adds, if the keyspace holds a set.
     pub(crate) element: i64,
-    /// Time since the start of the demo.
+    /// Time since the start of the lab.
     pub(crate) sent: Duration,
     pub(crate) ended: Duration,
     pub(crate) succeeded: bool,
@@ -100,52 +100,10 @@ impl Service {
     }
 }
 
-/// Requests of one keyspace within a period.
-pub(crate) struct Excerpt<'a> {
-    requests: Vec<&'a Request>,
-}
-
-impl<'a> Excerpt<'a> {
-    pub(crate) fn new(
-        requests: &'a [Request],
-        keyspace: usize,
-        from: Duration,
-        to: Duration,
-    ) -> Excerpt<'a> {
-        let is_within = |request: &&Request| {
-            request.keyspace == keyspace && request.sent >= from && request.ended < to
-        };
-        Excerpt { requests: requests.iter().filter(is_within).collect() }
-    }
-
-    fn successful(&self, is_write: bool) -> impl Iterator<Item = &'a Request> {
-        let succeeded = move |request: &&Request| request.is_write == is_write && request.succeeded;
-        self.requests.iter().copied().filter(succeeded)
-    }
-
-    /// Whether clients in this region could read or write.
-    pub(crate) fn was_possible(&self, region: usize, is_write: bool) -> bool {
-        self.successful(is_write).any(|request| request.region == region)
-    }
-
-    /// The median duration of reads or writes; `None` if there were none.
-    pub(crate) fn median(&self, is_write: bool) -> Option<Duration> {
-        let mut durations: Vec<_> =
-            self.successful(is_write).map(|request| request.ended - request.sent).collect();
-        durations.sort_unstable();
-        durations.get(durations.len() / 2).copied()
-    }
-
-    /// The staleness of the stalest read.
-    pub(crate) fn max_staleness(&self) -> Duration {
-        self.successful(false).map(|read| read.staleness).max().unwrap_or_default()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::keyspaces::ReadResult;
-    use super::{Excerpt, Request, staleness};
+    use super::{Request, staleness};
     use std::time::Duration;
 
     const fn s(seconds: u64) -> Duration {
@@ -177,15 +135,5 @@ mod tests {
         check(ReadResult::ByRegion([1, 1, 0]), 4);
         check(ReadResult::Elements(vec![2, 4, 6]), 0);
         check(ReadResult::Elements(vec![4, 6]), 8);
-    }
-
-    #[test]
-    fn an_excerpt_contains_what_happened_within_its_period() {
-        let requests = [request(0, true, 1, 2), request(1, false, 4, 5), request(1, true, 4, 9)];
-        let excerpt = Excerpt::new(&requests, 0, s(3), s(8));
-        assert!(excerpt.was_possible(1, false));
-        assert!(!excerpt.was_possible(1, true), "it ended later");
-        assert!(!excerpt.was_possible(0, true), "it started earlier");
-        assert_eq!((excerpt.median(false), excerpt.median(true)), (Some(s(1)), None));
     }
 }

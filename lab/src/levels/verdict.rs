@@ -19,7 +19,7 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The faults have ended, so only a busy machine delays the last reads.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(50);
-/// Many times what the check of a demo takes.
+/// Many times what the check of a recording takes.
 const STEPS_MAX: u64 = 1 << 32;
 
 /// The result for one keyspace.
