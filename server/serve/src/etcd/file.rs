@@ -5,6 +5,9 @@
 //! line.
 
 use std::collections::BTreeMap;
+use std::str::Chars;
+use yaml_rust2::parser::{Event, Parser};
+use yaml_rust2::scanner::TScalarStyle;
 
 /// The sections, and the prefix that their flags have.
 const SECTIONS: [(&str, &str); 2] =
@@ -62,77 +65,90 @@ fn json(text: &str) -> Result<Vec<Entry>, String> {
     Ok(entries)
 }
 
+/// Reads the parser's events. Its typed values would turn the cluster token `007` into `7`.
 fn yaml(text: &str) -> Result<Vec<Entry>, String> {
-    let mut entries: Vec<Entry> = Vec::new();
-    let mut section = None;
-    let mut lines = text.lines().enumerate();
-    while let Some((at, line)) = lines.next() {
-        let line = without_comment(line);
-        let content = line.trim();
-        if content.is_empty() || content == "---" {
-            continue;
+    // etcd accepts a closing bracket in the column of its flag. This parser needs it indented.
+    let indented = |line: &str| {
+        if line.trim_start().starts_with(']') { format!(" {line}\n") } else { format!("{line}\n") }
+    };
+    let text: String = text.lines().map(indented).collect();
+    let mut reader = YamlReader { parser: Parser::new_from_str(&text), line: 1 };
+
+    loop {
+        match reader.event()? {
+            Event::StreamStart | Event::DocumentStart => {}
+            Event::MappingStart(..) => return reader.entries(None),
+            Event::StreamEnd => return Ok(Vec::new()),
+            Event::Scalar(text, ..) if text.is_empty() => return Ok(Vec::new()),
+            _ => return Err(reader.error("expected NAME: VALUE")),
         }
-        let wrong = |why: &str| format!("line {}: {why}", at + 1);
-        if let Some(item) = content.strip_prefix("- ") {
-            let (_, _, list) = entries.last_mut().ok_or_else(|| wrong("a list without a flag"))?;
-            let separator = if list.is_empty() { "" } else { "," };
-            *list = format!("{list}{separator}{}", unquoted(item));
-            continue;
-        }
-        let (name, value) = line.split_once(':').ok_or_else(|| wrong("expected NAME: VALUE"))?;
-        let mut value = value.trim().to_owned();
-        // A list in brackets can span several lines.
-        while value.starts_with('[') && !value.ends_with(']') {
-            let (_, more) = lines.next().ok_or_else(|| wrong("the list does not end"))?;
-            value.push_str(without_comment(more).trim());
-        }
-        if value.starts_with(['{', '|', '>', '&', '*', '!']) {
-            return Err(wrong("only scalars and lists are supported"));
-        }
-        let is_inner = name.starts_with([' ', '\t']);
-        let name = unquoted(name);
-        if !is_inner {
-            section = SECTIONS.iter().any(|(known, _)| *known == name).then(|| name.clone());
-            if section.is_some() {
-                continue;
-            }
-        } else if section.is_none() {
-            return Err(wrong("an indented flag outside of a section"));
-        }
-        let list = value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-        let value = match list {
-            Some(items) => {
-                let items = items.split(',').map(unquoted).filter(|item| !item.is_empty());
-                items.collect::<Vec<_>>().join(",")
-            }
-            None => unquoted(&value),
-        };
-        entries.push((section.clone(), name, value));
     }
-    Ok(entries)
 }
 
-/// A comment starts with a `#` at the beginning of a line or after a space, outside of quotes.
-fn without_comment(line: &str) -> &str {
-    let mut quote = None;
-    let mut before = ' ';
-    for (at, character) in line.char_indices() {
-        match (quote, character) {
-            (None, '#') if before.is_whitespace() => return &line[..at],
-            (None, '"' | '\'') if !before.is_alphanumeric() => quote = Some(character),
-            (Some(open), _) if character == open => quote = None,
-            _ => {}
-        }
-        before = character;
-    }
-    line
+struct YamlReader<'a> {
+    parser: Parser<Chars<'a>>,
+    /// The line of the last event.
+    line: usize,
 }
 
-fn unquoted(text: &str) -> String {
-    let text = text.trim();
-    let inner =
-        ['"', '\''].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
-    inner.unwrap_or(text).to_owned()
+impl YamlReader<'_> {
+    fn event(&mut self) -> Result<Event, String> {
+        let (event, marker) = self
+            .parser
+            .next_token()
+            .map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
+        self.line = marker.line();
+        Ok(event)
+    }
+
+    fn error(&self, why: &str) -> String {
+        format!("line {}: {why}", self.line)
+    }
+
+    /// The entries of a mapping that has begun.
+    fn entries(&mut self, section: Option<&str>) -> Result<Vec<Entry>, String> {
+        let mut entries = Vec::new();
+        loop {
+            let name = match self.event()? {
+                Event::MappingEnd => return Ok(entries),
+                event => self.scalar(event)?,
+            };
+
+            let value = match self.event()? {
+                Event::MappingStart(..) if section.is_none() => {
+                    entries.extend(self.entries(Some(&name))?);
+                    continue;
+                }
+                Event::SequenceStart(..) => self.list()?,
+                event => self.scalar(event)?,
+            };
+            entries.push((section.map(str::to_owned), name, value));
+        }
+    }
+
+    /// The items of a list that has begun, comma-separated.
+    fn list(&mut self) -> Result<String, String> {
+        let mut items = Vec::new();
+        loop {
+            match self.event()? {
+                Event::SequenceEnd => break,
+                event => items.push(self.scalar(event)?),
+            }
+        }
+        items.retain(|item| !item.is_empty());
+        Ok(items.join(","))
+    }
+
+    /// The text of a scalar. It is empty for null.
+    fn scalar(&self, event: Event) -> Result<String, String> {
+        match event {
+            Event::Scalar(text, TScalarStyle::Plain, ..) if text == "~" || text == "null" => {
+                Ok(String::new())
+            }
+            Event::Scalar(text, ..) => Ok(text),
+            _ => Err(self.error("only scalars and lists are supported")),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -159,6 +175,9 @@ mod tests {
              peer-cert-file=p",
         );
         check("cipher-suites: [\n  \"A\", # first\n  B\n]\n", "cipher-suites=A,B");
+        check("cipher-suites: [\n  \"A\"\n]\nname: a\n", "cipher-suites=A name=a");
+        check("initial-cluster-token: 007\nwal-dir: null\n", "initial-cluster-token=007");
+        check("# Nothing\n", "");
         check(
             "log-outputs:\n  - a\n  - b\nlisten-client-urls: http://h:1,http://i:2",
             "listen-client-urls=http://h:1,http://i:2 log-outputs=a,b",
@@ -174,9 +193,10 @@ mod tests {
         for (text, part) in [
             ("name: a\n  inner: b", "line 2"),
             ("name", "NAME: VALUE"),
-            ("name: |\n  a", "only scalars"),
-            ("cors: [a", "does not end"),
-            ("- a", "without a flag"),
+            ("name: &n a\ncors: *n", "line 2: only scalars"),
+            ("name:\n  a: b", "not a section"),
+            ("cors: [a", "line "),
+            ("- a", "NAME: VALUE"),
             ("{\"a\": ", "EOF"),
             ("{\"a\": {\"b\": 1}}", "not a section"),
         ] {
