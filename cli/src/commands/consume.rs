@@ -110,6 +110,7 @@ impl Args {
         let to = url_with_secrets(&self.to).map_err(invalid("--to"))?;
         let source =
             Source::new(&from, self.stream.as_deref(), &tls).map_err(invalid("the source"))?;
+
         let action = match &self.post {
             Some(url) => {
                 let url = url_with_secrets(url).map_err(invalid("--post"))?;
@@ -125,6 +126,7 @@ impl Args {
                 return Err(Failure::Usage("--header and --signing-key need --post".to_owned()));
             }
         };
+
         let traces = self.traces.start()?;
         let options = ConsumerOptions {
             name: self.name,
@@ -135,15 +137,18 @@ impl Args {
             until_end: self.until_end,
             tracer: traces.tracer("consumer")?,
         };
+
         let metrics = Arc::new(ConsumerMetrics::default());
         if let Some(address) = self.listen_metrics {
             let metrics = metrics.clone();
             metrics_page::serve(address, CONSUMER_PREFIX, move || consumer_rows(&metrics)).await?;
         }
+
         let consumer = Consumer::new(source, action, &to, &tls, options, metrics.clone())
             .map_err(invalid("--to"))?;
         let mut signals = StopSignals::of_service()?;
         let ended = consumer.run(async { drop(signals.wait(&[]).await) }).await;
+
         traces.finish().await;
         let applied = metrics.applied.load(Ordering::Relaxed);
         let dead = metrics.dead.load(Ordering::Relaxed);

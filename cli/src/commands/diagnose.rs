@@ -73,9 +73,11 @@ impl Args {
                 },
                 None => Spans::default(),
             };
+
             for path in &self.files {
                 read(path, &mut spans)?;
             }
+
             if let Some(time) = spans.unix_s() {
                 match self.metrics.query(&mut metrics, time).await {
                     // Received traces cannot be read again.
@@ -85,22 +87,26 @@ impl Args {
             }
             Ok(spans)
         })?;
+
         let count = spans.read_count();
         let found =
             diagnose(&mut spans, &metrics, self.incident.as_ref()).map_err(|why| match why {
                 Unknown::NoSpans => Failure::new("there are no spans"),
                 why => Failure::new(format!("{} spans: {why}", grouped(count))),
             })?;
+
         if self.metrics.has_source() && found.compared_resources == 0 {
             eprintln!(
                 "warning: no known metric has samples both before the incident and during it, so only traces are used"
             );
         }
+
         if self.json {
             let value =
                 serde_json::to_value(&found).map_err(|error| Failure::new(error.to_string()))?;
             return Ok(print_json(&value)?);
         }
+
         if spans.one_of() > 1 {
             println!("To save memory, only one of {} traces was compared.", spans.one_of());
         }
@@ -139,6 +145,7 @@ fn report(found: &Diagnosis, spans: u64) -> String {
     }
     text += &origins(found);
     text += &resources(found);
+
     if !found.amplifications.is_empty() {
         text += "\nRetries add to the load, and can keep it too high after the cause is gone\n";
         for retries in found.amplifications.iter().take(SHOWN_MAX) {
@@ -153,6 +160,7 @@ fn report(found: &Diagnosis, spans: u64) -> String {
             text += &format!("  and {hidden} more\n");
         }
     }
+
     let mut steps = Vec::new();
     if let Some(bottleneck) = &found.bottleneck {
         let step = match bottleneck.kind {
@@ -170,6 +178,7 @@ fn report(found: &Diagnosis, spans: u64) -> String {
     if !found.amplifications.is_empty() {
         steps.push("Switch off these retries until the queues are empty.".to_owned());
     }
+
     text += "\nWhat to do\n";
     for (step, number) in steps.iter().zip(1..) {
         text += &format!("  {number}. {step}\n");
@@ -216,6 +225,7 @@ fn resources(found: &Diagnosis) -> String {
         };
         format!("  {}, at {:.1} s: usually {values}\n", it.resource, it.since_s)
     };
+
     let mut text = match &found.bottleneck {
         Some(it) if it.onset == Onset::Before => {
             format!("\nThis was saturated first, and is the likely cause\n{}", line(it))
@@ -232,6 +242,7 @@ fn resources(found: &Diagnosis) -> String {
             found.compared_resources
         ),
     };
+
     let others: Vec<_> =
         found.saturated.iter().filter(|it| Some(*it) != found.bottleneck.as_ref()).collect();
     if !others.is_empty() {

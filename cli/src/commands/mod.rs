@@ -104,6 +104,7 @@ impl Cli {
         {
             arguments.insert(1, "etcd".into());
         }
+
         let program = Cli::command();
         if arguments.get(1).is_some_and(|name| name == "redis") {
             let rest = arguments.split_off(2);
@@ -116,26 +117,34 @@ impl Cli {
         }
 
         let matches = guidance::add(program).try_get_matches_from(&arguments);
-        matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|mut error| {
-            guidance::suggest(&Cli::command(), arguments.get(1), &mut error);
-            // These commands use the exit code 2 for something else.
-            let codes =
-                [(&["analyze", "history"][..], check::BAD_INPUT), (&["sim"], sim::BAD_INPUT)];
-            let command = std::env::args_os().nth(1).unwrap_or_default();
-            let own =
-                codes.iter().find(|(path, _)| arguments.iter().skip(1).take(path.len()).eq(*path));
-            if let Some((_, code)) = own.filter(|_| error.use_stderr()) {
-                drop(error.print());
-                std::process::exit(i32::from(*code));
+        matches
+            .and_then(|matches| Cli::from_arg_matches(&matches))
+            .unwrap_or_else(|error| Cli::exit_with(error, &arguments))
+    }
+
+    /// Prints a usage error with advice, or the help, and exits.
+    fn exit_with(mut error: clap::Error, arguments: &[OsString]) -> ! {
+        guidance::suggest(&Cli::command(), arguments.get(1), &mut error);
+
+        // These commands use the exit code 2 for something else.
+        let codes = [(&["analyze", "history"][..], check::BAD_INPUT), (&["sim"], sim::BAD_INPUT)];
+        let own =
+            codes.iter().find(|(path, _)| arguments.iter().skip(1).take(path.len()).eq(*path));
+        if let Some((_, code)) = own.filter(|_| error.use_stderr()) {
+            drop(error.print());
+            std::process::exit(i32::from(*code));
+        }
+
+        let command = std::env::args_os().nth(1).unwrap_or_default();
+        if command == "serve" && error.use_stderr() {
+            drop(error.print());
+            let notes = variables::notes(&Cli::command(), &error.to_string());
+            for note in notes.lines().skip(1) {
+                eprintln!("{note}");
             }
-            if command == "serve" && error.use_stderr() {
-                drop(error.print());
-                let notes = variables::notes(&Cli::command(), &error.to_string());
-                notes.lines().skip(1).for_each(|note| eprintln!("{note}"));
-                std::process::exit(error.exit_code());
-            }
-            error.exit()
-        })
+            std::process::exit(error.exit_code());
+        }
+        error.exit()
     }
 
     /// Runs the selected command.

@@ -241,6 +241,7 @@ json!({ "id": id, "aggregate": aggregate, "type": kind, "reason": reason, "since
         let target =
             Target::new(&to, self.stream.as_deref(), self.list.as_deref(), &tls, self.timeout);
         let target = self.credentials.add_to(target.map_err(invalid("--to"))?)?;
+
         let traces = self.traces.start()?;
         let options = Options {
             table: self.table.clone(),
@@ -253,6 +254,7 @@ json!({ "id": id, "aggregate": aggregate, "type": kind, "reason": reason, "since
             tls,
             tracer: traces.tracer("relay")?,
         };
+
         if self.retarget {
             let changed = quorate_relay::retarget(&config, &options, &target).await;
             return changed.map_err(|error| Failure::new(error.to_string()));
@@ -267,9 +269,11 @@ json!({ "id": id, "aggregate": aggregate, "type": kind, "reason": reason, "since
             })
             .await?;
         }
+
         let stop = async { drop(signals.wait(&[]).await) };
         let ended = quorate_relay::run(&config, &options, target, metrics.clone(), stop).await;
         drop(options);
+
         traces.finish().await;
         let published = metrics.published.load(Ordering::Relaxed);
         let dead = metrics.dead.load(Ordering::Relaxed);

@@ -133,6 +133,7 @@ impl Args {
             history.initial.clone_from(initial);
         }
         let read = meter.progress().1;
+
         let (subject, chosen) = match self.model {
             Some(subject) => (subject, "as requested".to_owned()),
             None => {
@@ -142,15 +143,18 @@ impl Args {
                 (inferred.subject, inferred.because.to_owned())
             }
         };
+
         let threads = Threads(self.threads.unwrap_or_else(cores));
         let settings = Settings { level: self.level, allowance: &**meter, runner: &threads };
         let demanded = self.level.unwrap_or_else(|| judge::demanded(subject, &history));
         let bad = |bad: BadHistory| CheckError::Input(at_line(name, &history, &bad));
         let mut report = judge::judge(&history, subject, settings).map_err(bad)?;
+        // A test of a system that was down shows nothing.
         if !history.ops.iter().any(|op| op.outcome == Outcome::Ok) {
             report.mark_no_success();
         }
         let confirmed = judge::confirm(&history, subject, &report, &**meter).map_err(bad)?;
+
         let name = name.to_owned();
         let took = meter.progress().1;
         Ok(CheckedFile {

@@ -121,6 +121,7 @@ impl Args {
                 "Redis data has no ranges, order or revisions: give a key or --prefix".to_owned(),
             ));
         }
+
         let start = self.keys.start()?;
         let limit = usize::try_from(self.limit)
             .ok()
@@ -132,19 +133,24 @@ impl Args {
             data.scan(start, limit).await?
         };
         let entries = data.read(&keys, !self.keys_only && !self.count).await?;
+
         if entries.is_empty() && self.database.select.is_none() {
             eprintln!(
                 "quorate: only the lowest database of the keyspace was read; --select reads another one"
             );
         }
+
         if json {
             let kvs = if self.count { &[] } else { &entries[..] };
             return Ok(print_json(&json!({ "count": entries.len(), "more": more, "kvs": kvs }))?);
         }
+
         if self.count {
             println!("{}", entries.len());
         } else if self.keys_only {
-            entries.iter().for_each(|entry| println!("{}", plain(&entry.key)));
+            for entry in &entries {
+                println!("{}", plain(&entry.key));
+            }
         } else if self.keys.single().is_some() && !self.long {
             let entry = entries.first().ok_or_else(|| Failure::NoSuchKey(start.to_owned()))?;
             io::stdout().lock().write_all(&[&entry.value_bytes()[..], b"\n"].concat())?;
@@ -157,6 +163,7 @@ impl Args {
                 println!("{}\t{}{details}", plain(&entry.key), plain(&entry.value));
             }
         }
+
         if more {
             eprintln!("quorate: there are more keys");
         }

@@ -101,7 +101,7 @@ fn print_responses(out: &mut impl Write, response: &pb::TxnResponse) -> io::Resu
         match part {
             Response::ResponsePut(_) => writeln!(out, "put: OK")?,
             Response::ResponseDeleteRange(deleted) => {
-                writeln!(out, "delete: {} deleted", deleted.deleted)?
+                writeln!(out, "delete: {} deleted", deleted.deleted)?;
             }
             Response::ResponseRange(range) => {
                 writeln!(out, "get: {} found", range.count)?;

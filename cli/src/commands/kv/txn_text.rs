@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn conditions() {
         let check = |line: &str, expect: Option<Compare>| {
-            assert_eq!(parse_condition(line).ok(), expect, "{line}")
+            assert_eq!(parse_condition(line).ok(), expect, "{line}");
         };
         check(r#"mod("key 1") > "5""#, Some(Compare::mod_revision("key 1").gt(5)));
         check("ver(k)=0", Some(Compare::version("k").eq(0)));
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn operations() {
         let check = |line: &str, expect: Option<Op>| {
-            assert_eq!(parse_operation(line).ok(), expect, "{line}")
+            assert_eq!(parse_operation(line).ok(), expect, "{line}");
         };
         check(r#"put k "a b""#, Some(Op::put("k", "a b")));
         check("put k -5", Some(Op::put("k", "-5")));

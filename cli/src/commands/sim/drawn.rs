@@ -138,6 +138,7 @@ impl Drawn {
                 format!("--protocol {} has no fault named \"{}\"", protocol.name(), fault.name());
             return Err(Failure::BadInput(what));
         }
+
         if let (Some(protocol), Some(liars)) = (self.protocol, self.liars)
             && protocol != Protocol::Pbft
             && liars > 0
@@ -148,9 +149,11 @@ impl Drawn {
             );
             return Err(Failure::BadInput(what));
         }
+
         let workloads =
             chosen(self.workload.as_deref(), &Workload::ALL, Workload::named, "workload")?;
         let &Drawn { nodes, new_members, redis, leaderless, sharded, protocol, liars, .. } = self;
+
         let least = match protocol {
             None => 1,
             Some(Protocol::Pbft) => 4,
@@ -159,6 +162,7 @@ impl Drawn {
         if nodes.is_some_and(|nodes| nodes < least) {
             return Err(Failure::BadInput(format!("this protocol needs at least {least} nodes")));
         }
+
         let options = DrawOptions {
             nodes,
             new_members,

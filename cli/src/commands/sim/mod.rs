@@ -159,10 +159,12 @@ impl Args {
             }
             return Ok(ExitReason::Held);
         }
+
         if self.compare {
             comparison::print(self.json)?;
             return Ok(ExitReason::Held);
         }
+
         if let Some(lesson) = self.lesson {
             let seeds = self.seed.map_or_else(|| self.range(), |seed| seed..seed.saturating_add(1));
             if self.json {
@@ -172,6 +174,7 @@ impl Args {
             }
             return Ok(ExitReason::Held);
         }
+
         let is_single_scenario =
             self.scenario.is_some() && self.seeds.is_none() && self.duration.is_none();
         let single_seed = self.seed.or(is_single_scenario.then_some(0));

@@ -60,6 +60,7 @@ fn held(
     if let Some(path) = &args.save {
         write(path, &scenario.to_toml())?;
     }
+
     let again =
         command(arguments, scenario).replacen("quorate sim", &format!("{} sim", program()), 1);
     if let Some(path) = &args.html {
@@ -69,6 +70,7 @@ fn held(
         let story = Explanation { scenario, violation, events, command: &again, coverage };
         write(path, &explain::html(&story))?;
     }
+
     let exit_reason =
         if outcome.inconclusive.is_some() { ExitReason::Inconclusive } else { ExitReason::Held };
     let work = work(scenario, outcome, took);
@@ -80,6 +82,7 @@ fn held(
         }))?;
         return Ok(exit_reason);
     }
+
     let mut out = io::stdout().lock();
     match &outcome.inconclusive {
         None => writeln!(out, "passed: all guarantees held")?,
@@ -98,12 +101,12 @@ fn held(
     let liars = explain::liars(scenario, outcome.trace.events()).into_iter().enumerate();
     rows.extend(liars.map(|(at, line)| (if at == 0 { "liars" } else { "" }, line)));
     out.write_all(table(&rows).as_bytes())?;
+
     if args.stats && !outcome.coverage.is_empty() {
         writeln!(out, "rare situations that occurred:")?;
-        outcome
-            .coverage
-            .iter()
-            .try_for_each(|(name, count)| writeln!(out, "  {count:>6} × {name}"))?;
+        for (name, count) in &outcome.coverage {
+            writeln!(out, "  {count:>6} × {name}")?;
+        }
     }
 
     if let Some(path) = &args.html {

@@ -55,9 +55,11 @@ impl Work<'_> {
             ("steps", grouped(counts.steps)),
             (self.protocol.unwrap_or(Protocol::Raft).words().elections, grouped(counts.elections)),
         ];
+
         if self.protocol.is_none() {
             rows.push(("snapshots installed", grouped(counts.snapshots)));
         }
+
         rows.extend([
             (
                 "starts",
