@@ -94,6 +94,7 @@ pub fn diagnose(
     let spans = &*spans;
     let start = spans.all.iter().map(|span| span.start_ns).min().ok_or(Unknown::NoSpans)?;
     let parents = parents(&spans.all);
+
     // The parent of a span can be missing. If none has begun a trace, all parents are outside of
     // the data.
     let has_beginnings = spans.all.iter().any(|span| span.parent == 0);
@@ -114,6 +115,7 @@ pub fn diagnose(
             incident::find(&places, &roots, &roles).ok_or_else(|| why_no_incident(&roots))?
         }
     };
+
     let before = roots.iter().filter(|root| root.start_ns < window.start).count();
     if before < REQUESTS_MIN {
         return Err(Unknown::NoBaseline(before));
@@ -135,6 +137,7 @@ pub fn diagnose(
     let origins = origins::rank(spans, &places, troubles, start);
     let order = order(spans, &parents);
     let first = origins.first();
+
     let ms = |ns: u64| ns / 1_000_000;
     let trouble = first.map_or(window.start, |first| start + (first.since_s * 1e9) as u64);
     let times = Times {
@@ -148,6 +151,7 @@ pub fn diagnose(
     if origins.is_empty() && bottleneck.is_none() {
         return Err(Unknown::Outside);
     }
+
     let seconds = |at: u64| at.saturating_sub(start) as f64 / 1e9;
     Ok(Diagnosis {
         from_s: seconds(window.start),
@@ -279,17 +283,20 @@ fn amplifications(
             at if at < window.end => 1,
             _ => continue,
         };
+
         let (calls, requests) = &mut edges.entry((caller.place, span.place)).or_default()[phase];
         *calls += 1;
         *requests += u64::from(seen.insert((*parent, span.place)));
     }
+
     let mut found = Vec::new();
-    for ((caller, callee), [before, during]) in edges {
-        if before.1 == 0 || during.1 < REQUESTS_MIN as u64 {
+    // The ratios are in percent.
+    for ((caller, callee), [(usual_calls, usual_requests), (calls, requests)]) in edges {
+        if usual_requests == 0 || requests < REQUESTS_MIN as u64 {
             continue;
         }
-        let usual = before.0 * 100 / before.1;
-        let now = during.0 * 100 / during.1;
+        let usual = usual_calls * 100 / usual_requests;
+        let now = calls * 100 / requests;
         if now * 100 >= usual * AMPLIFIED_PERCENT {
             let caller = spans.name(caller);
             let callee = spans.name(callee);
@@ -301,6 +308,7 @@ fn amplifications(
             });
         }
     }
+
     found.sort_by(|left, right| right.now.total_cmp(&left.now));
     found
 }

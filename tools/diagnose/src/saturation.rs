@@ -94,11 +94,13 @@ pub(crate) fn find(
                     least.max(usual * GROWTH_FACTOR)
                 }
             };
+            // A resource that is usually full does not explain an incident.
             let Some((began, peak)) =
                 saturated(&series, full, times, is_counter(name)).filter(|_| usual < full)
             else {
                 continue;
             };
+
             let shown: Vec<String> =
                 labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
             let mut named = SERVICE_LABELS.iter().filter_map(|name| labels.get(*name));
@@ -118,6 +120,7 @@ pub(crate) fn find(
             });
         }
     }
+
     found.sort_by(|left, right| {
         left.onset.cmp(&right.onset).then(left.since_s.total_cmp(&right.since_s))
     });
