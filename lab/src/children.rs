@@ -391,6 +391,7 @@ impl Supervisor {
         while let Some(status) = self.wait_for_exit(&mut process, &mut stopped, &mut signals).await
         {
             self.pid_file.remove();
+
             let how = match status {
                 Ok(status) if status.success() && started_at.elapsed() < NOTHING_TO_DO => {
                     eprintln!(

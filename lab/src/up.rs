@@ -170,18 +170,21 @@ impl Args {
     async fn go(self) -> Result<(), Failure> {
         self.log.start("warn")?;
         let mut stop = StopSignals::listen()?;
+
         let config = match self.ephemeral {
             true => self.config.clone(),
             false => local_cluster::declaration_file(&self.data, self.config.as_deref()),
         };
         let declarations = declarations(config.as_deref())?;
         let cluster = self.cluster()?;
+
         let ports = Ports {
             clients: reserve("--port", self.port, DEFAULT_PORT, cluster.nodes)?,
             redis: reserve("--redis-port", self.redis_port, DEFAULT_REDIS_PORT, cluster.nodes)?,
             peers: (0..cluster.nodes).map(|_| reserve_port()).collect::<Result<_, _>>()?,
         };
         let mut members = members(&cluster, &ports);
+
         if self.processes {
             return self.run_processes(cluster, config, members, ports, stop).await;
         }
@@ -194,6 +197,7 @@ impl Args {
             [] => None,
             _ => Some(RegionNetwork::start(self.latency, &regions, &mut members).await?),
         };
+
         let memory = Memory::default();
         let nodes = self.start_nodes(
             &cluster,
@@ -207,6 +211,7 @@ impl Args {
         )?;
         let handles: Vec<Handle> = nodes.iter().map(|node| node.handle().clone()).collect();
         let mut served = self.start_front_ends(&handles, &ports, &memory, files)?;
+
         let started = Instant::now();
         let leader = wait_for_leader(&handles).await?;
         if let Some(file) = &self.config {
@@ -214,6 +219,7 @@ impl Args {
                 .await
                 .map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
         }
+
         let _published = self.publish(&members, config.as_deref())?;
         self.greet(&members, &redis_ports, &leader, started.elapsed());
         if let Some(network) = &network {
@@ -223,7 +229,9 @@ impl Args {
             );
             network.read_commands(cluster.regions.clone());
         }
+
         let outcome = served.until_stopped(&mut stop, &handles).await;
+
         eprintln!("stopping: transferring the leadership and writing the tables to disk …");
         served.stop().await;
         for node in nodes {
@@ -344,6 +352,7 @@ impl Args {
             tracer,
             ..NodeConfig::default()
         };
+
         members
             .iter()
             .zip(redis_ports)
@@ -361,6 +370,7 @@ impl Args {
         if requested.is_some_and(|nodes| nodes == 0 || nodes > MAX_NODES) {
             return Err(Failure::Usage(format!("--nodes must be from 1 to {MAX_NODES}")));
         }
+
         let new = || {
             if requested.is_some_and(|nodes| nodes < self.regions.len()) {
                 return Err(Failure::Usage(
@@ -374,9 +384,11 @@ impl Args {
             let nodes = requested.unwrap_or(DEFAULT_NODES.max(self.regions.len()));
             Ok(ClusterFile { token, nodes, regions: self.regions.clone() })
         };
+
         if self.ephemeral {
             return new();
         }
+
         let path = self.data.join(CLUSTER_FILE);
         let failed = |what: &str, error: &dyn std::fmt::Display| {
             Failure::new(format!("cannot {what} {}: {error}", path.display()))
@@ -431,6 +443,7 @@ impl Args {
             took.as_millis()
         );
         println!();
+
         for (member, redis_port) in members.iter().zip(redis_ports) {
             let role = if member.name == leader { "  leader" } else { "" };
             println!(
@@ -440,6 +453,7 @@ impl Args {
                 member.peer_address()
             );
         }
+
         match self.ephemeral {
             true => println!("\n  data in memory: it is lost when the cluster stops"),
             false => println!("\n  data in {}", self.data.display()),
@@ -448,10 +462,12 @@ impl Args {
             println!("  logs in {}", self.data.join(LOG_DIR).display());
         }
         self.warn_of_other_servers(&endpoints, redis_ports);
+
         // The greeting may suggest killing the first node.
         if let Some(endpoint) = endpoints.get(usize::from(self.processes)).or(endpoints.first()) {
             println!("\nSee the cluster in a browser: http://{endpoint}/");
         }
+
         println!("\nTry, in another terminal in this directory:\n");
         let is_found = !self.ephemeral && self.data == Path::new(DATA_DIR);
         let flag =
@@ -459,6 +475,7 @@ impl Args {
         for command in ["kv put greeting hello", "redis incr visits", "status"] {
             println!("  {} {command}{flag}", quorate_command::program());
         }
+
         if let Some(notice) = quorate_command::SLOW_BUILD {
             println!("\n{notice}");
         }

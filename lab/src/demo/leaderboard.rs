@@ -138,6 +138,7 @@ impl Args {
             })
         };
         let shares = all((0..clients).map(load).collect()).await?;
+
         let loading = started.elapsed();
         eprintln!(
             "{} players are on the leaderboard after {:.1} s",
@@ -156,6 +157,7 @@ impl Args {
         let playing: Vec<GameState> = shares.into_iter().enumerate().map(update).collect();
         let reader = game.clone();
         let reading = tokio::task::spawn_blocking(move || clients::read(&reader));
+
         let mut played = GameResults {
             loading,
             all: Window::new(),
@@ -164,11 +166,13 @@ impl Args {
             events: Vec::new(),
         };
         let killed = self.watch(game, children, members, &mut played).await?;
+
         game.is_over.store(true, Ordering::Relaxed);
         let shares = all(playing).await?;
         ended(reading.await)?;
         played.gap = game.meter.longest_gap();
 
+        // The killed node has had to catch up, so its data is checked.
         let node = game.nodes[killed.unwrap_or(0)];
         until_serving(node).await?;
         eprintln!("reading the whole leaderboard from {} …", members[killed.unwrap_or(0)].name);
@@ -225,6 +229,7 @@ impl Args {
         let svg = chart::draw(&title, &played.seconds, &played.events);
         std::fs::write(&self.chart, svg)
             .map_err(|source| Failure::File { path: self.chart.clone(), source })?;
+
         if self.json {
             let value = json!({
                 "players": self.players,
@@ -243,6 +248,7 @@ impl Args {
             });
             return Ok(print_json(&value)?);
         }
+
         println!();
         println!(
             "{} updates, {per_second:.0} per second; {} reads",
@@ -256,6 +262,7 @@ impl Args {
             grouped(self.players.into())
         );
         println!("{} shows a chart of latency over time.", self.chart.display());
+
         if let Some(notice) = lowered_rate(per_second, self.rate, "updates per second") {
             eprintln!("{notice}");
         }

@@ -119,6 +119,7 @@ impl Args {
         config.members.truncate(self.nodes.into());
         config.redis.truncate(self.nodes.into());
         config.redis_followers = Followers::Forward;
+
         let nodes = counted(config.members.len(), "node", "nodes");
         eprintln!(
             "starting five services and {nodes}, with logs in {} …",
@@ -126,6 +127,7 @@ impl Args {
         );
         let with_logs = |failure| keep_logs(dir.path(), failure);
         let children = Children::start(&config).await.map_err(with_logs)?;
+
         if let Some(in_flight) = self.in_flight {
             let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
             let shop = Shop::open(urls.collect(), self.postgres.as_ref(), None)
@@ -142,6 +144,7 @@ impl Args {
             children.stop().await;
             return outcome.map_err(with_logs);
         }
+
         let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
         let outcome = tokio::select! {
             outcome = self.play(urls.collect(), format!("redis://{}", config.redis.join(",")), &children) => {
@@ -176,6 +179,7 @@ impl Args {
         let started = Instant::now();
         let interval = Duration::from_secs(60) / self.per_minute;
         let customers_max = (CHECKOUT_TIME.div_duration_f64(interval) as usize).max(CUSTOMERS_MIN);
+
         let mut orders = tokio::time::interval(interval);
         let mut seconds = tokio::time::interval(Duration::from_secs(1));
         let mut faults = FAULTS.into_iter().filter(|_| self.bad_orders.is_none()).peekable();
@@ -204,6 +208,7 @@ impl Args {
                     reported_count = count;
                 }
             }
+
             let percent = started.elapsed().as_millis() * 100 / self.duration.as_millis().max(1);
             while let Some((_, fault)) =
                 faults.next_if(|(begins, _)| percent >= u128::from(*begins))
@@ -276,6 +281,7 @@ impl Args {
             })?;
             eprintln!("        {} shows every order", path.display());
         }
+
         let confirmed = sagas.values().filter(|saga| saga.status == Status::Completed).count();
         let undone = sagas.len() - confirmed;
         let taken_over = sagas.values().filter(|saga| saga.was_taken_over()).count();
@@ -291,6 +297,7 @@ impl Args {
             ("orders", &books.orders),
             ("mailer", &books.mailer),
         ];
+
         if self.json {
             let value = json!({
                 "orders": sagas.len(), "confirmed": confirmed, "undone": undone, "half_done": 0,
@@ -303,6 +310,7 @@ impl Args {
             });
             return Ok(print_json(&value)?);
         }
+
         print_books(&services);
         print_example(sagas);
         println!(
@@ -324,6 +332,7 @@ impl Args {
                 );
             }
         }
+
         println!(
             "  each confirmed order got one mail through a stream, after a timer of {} s",
             shop::MAIL_AFTER.as_secs()

@@ -78,6 +78,7 @@ async fn respond(lab: Arc<Lab>, request: Request) -> Response<Body> {
                 Err(error) => json_error(ErrorCode::Unavailable, &error.to_string()),
             }
         }
+
         (&Method::GET, "lab/placements") => json_response(StatusCode::OK, &placements::compare()),
         (&Method::GET, "lab/verdict") => {
             let is_bad = lab.state.hold().screen.verdict.is_bad();
@@ -88,6 +89,7 @@ async fn respond(lab: Arc<Lab>, request: Request) -> Response<Body> {
             let file = experiment(&lab.state.hold().actions, host_name_and_port(&request));
             json_response(StatusCode::OK, &file)
         }
+
         (&Method::GET, path) if path.starts_with(PROOF) => {
             match lab.state.hold().proofs.get(&path[PROOF.len()..]) {
                 Some(page) => response(StatusCode::OK, "text/html; charset=utf-8", page.clone()),
@@ -102,6 +104,7 @@ async fn respond(lab: Arc<Lab>, request: Request) -> Response<Body> {
         }
         _ => json_error(ErrorCode::MethodNotAllowed, "there is no such action"),
     };
+
     whole.map(|body| Full::new(body).boxed_unsync())
 }
 
@@ -166,7 +169,7 @@ async fn act(lab: &Arc<Lab>, action: &[u8]) -> Result<(), String> {
     lab.state.hold().actions.add(action.clone());
     match action {
         Action::Link { between: [one, other], cut } => {
-            lab.set_link([exists(one)?, exists(other)?], cut)
+            lab.set_link([exists(one)?, exists(other)?], cut);
         }
         Action::Delay { ms } => lab.set_round_trip(Duration::from_millis(ms)),
         Action::Pause { node } => lab.signal(exists(node)?, Signal::Pause),

@@ -97,20 +97,24 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     let dir = tempfile::Builder::new().prefix("quorate-lab-").tempdir()?;
     let declarations = dir.path().join("keyspaces.toml");
     std::fs::write(&declarations, DECLARATIONS)?;
+
     let mut config = ChildrenConfig::temporary(dir.path(), &REGIONS, slowdown)?;
     config.declarations = Some(declarations);
     config.redis_followers = Followers::default();
     let network = RegionNetwork::start(ROUND_TRIP, &REGIONS, &mut config.members).await?;
     config.listen_peer =
         config.members.iter().filter_map(|member| network.node_address(member)).collect();
+
     let listener = reserve("--port", port, PORT, 1)?.remove(0).listen()?;
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
+
     let children = tokio::select! {
         children = Children::start(&config) => children?,
         stopped = stop.wait(&[]) => return stopped,
     };
+
     let redis: Vec<SocketAddr> =
         config.redis.iter().filter_map(|address| address.parse().ok()).collect();
     let urls: Vec<String> =
@@ -149,6 +153,7 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
             stopped = stop.wait(&[]) => break stopped,
         }
     };
+
     page.abort();
     lab.network.reconnect();
     lab.stop_clients();
@@ -235,7 +240,7 @@ impl Lab {
         match signal {
             Signal::ClockAhead(ahead) => self.state.hold().clocks_ahead[node] = ahead,
             Signal::Pause | Signal::Resume => {
-                self.state.hold().is_paused[node] = signal == Signal::Pause
+                self.state.hold().is_paused[node] = signal == Signal::Pause;
             }
             Signal::Kill => {
                 let mut state = self.state.hold();

@@ -56,6 +56,9 @@ pub(super) fn experiment(actions: &Actions, address: &str) -> Value {
             },
         })
     };
+
+    // Each fault is followed by a pause until the next one. The last pause ends with the final
+    // check, or now.
     let faults: Vec<_> = actions.0.iter().filter(|(_, action)| *action != Action::Check).collect();
     let end = actions
         .0
@@ -68,6 +71,7 @@ pub(super) fn experiment(actions: &Actions, address: &str) -> Value {
         .map(|((at, action), next)| post(&name(action), action, next.duration_since(*at)))
         .collect();
     method.push(post("check what the clients saw", &Action::Check, Duration::ZERO));
+
     json!({
         "title": "No client sees what its keyspace forbids",
         "description": "Recorded in the lab. Start it with: quorate up --lab",

@@ -94,6 +94,7 @@ impl Args {
             seconds = compare(&shops, PHASES, !self.json) => seconds,
             stopped = stop.wait(&[]) => return stopped.and(Err(Failure::new("stopped early: nothing was checked"))),
         };
+
         let [usual, protected] = &seconds;
         let goodput = [usual, protected].map(|seconds| Goodput::of(seconds, &PHASES));
         let svg = chart::draw([usual, protected], &PHASES);
@@ -103,6 +104,7 @@ impl Args {
             let written = std::fs::write(path, shops[0].traces.json_lines());
             written.map_err(|source| Failure::File { path: path.clone(), source })?;
         }
+
         let verdict = verdict::check(goodput[0], goodput[1]);
         if self.json {
             let shop = |position: usize| json!({ "served_percent": goodput[position], "seconds": seconds[position] });
@@ -116,6 +118,7 @@ impl Args {
             println!("{}", summary(&seconds, goodput, verdict.is_ok()));
             println!("{} shows both shops.", self.chart.display());
         }
+
         verdict.map_err(|error| {
             Failure::new(format!(
                 "{error}; if this machine became busy meanwhile, run the demo again"

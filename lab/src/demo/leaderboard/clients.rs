@@ -188,7 +188,9 @@ pub(super) fn update(
     let mut line = Line::new(game, false, number)?;
     let wanted = Duration::from_secs_f64(BATCH as f64 / per_second);
     let mut interval = wanted;
+    // Clients start at different times within the interval.
     let mut due = Instant::now() + interval.mul_f64(number as f64 / 16.0 % 1.0);
+
     while !game.is_over.load(Ordering::Relaxed) {
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
         let mut requests = Vec::new();
@@ -205,9 +207,12 @@ pub(super) fn update(
             ]));
             scores.push((player, score));
         }
+
         line.exchange(&requests)?;
         game.meter.updated(BATCH, due.elapsed());
-        scores.into_iter().for_each(|(player, score)| share.acknowledge(player, score));
+        for (player, score) in scores {
+            share.acknowledge(player, score);
+        }
 
         // A backlog would grow for as long as the demo runs, and the latencies would show nothing
         // else.

@@ -179,6 +179,7 @@ async fn respond(
     };
     let order = header("saga-id");
     let operation = header("saga-operation");
+
     let (status, body) = match &state.database {
         _ if is_bad(number_of(order), state.bad_percent.load(Ordering::Relaxed)) => {
             state.books.hold().requests += 1;
@@ -195,6 +196,7 @@ async fn respond(
                     header("saga-refusals"),
                 )
                 .await;
+
             let mut books = state.books.hold();
             books.requests += 1;
             books.repeated += u64::from(is_repeated);
@@ -204,6 +206,8 @@ async fn respond(
             response
         }
     };
+
+    // A lost response comes after the request has taken effect.
     let number = state.books.hold().requests;
     let delay = Duration::from_millis(state.delay_ms.load(Ordering::Relaxed));
     if !delay.is_zero() {
@@ -212,6 +216,7 @@ async fn respond(
             return Err(io::Error::other("this response is lost"));
         }
     }
+
     let mut response = Response::new(Full::new(Bytes::from(body.to_string())));
     *response.status_mut() = StatusCode::from_u16(status).map_err(io::Error::other)?;
     Ok(response)

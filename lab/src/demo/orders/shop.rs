@@ -242,6 +242,7 @@ fn definition([inventory, courier, payment, orders]: [&Service; 4], redis: Optio
             "#,
         courier.address, courier.address
     );
+
     let mail = format!(
         r#"
             [[step]]
@@ -258,6 +259,7 @@ fn definition([inventory, courier, payment, orders]: [&Service; 4], redis: Optio
         MAIL_AFTER.as_secs(),
         streams = redis.unwrap_or_default()
     );
+
     let [more, mail] = if redis.is_none() { ["", ""] } else { [&more[..], &mail] };
     format!(
         r#"

@@ -41,18 +41,22 @@ pub(super) async fn measure(
         customers.spawn(order_repeatedly(client.clone(), node, customer, counts.clone()));
     }
     tokio::time::sleep(WARM_UP).await;
+
     let started = Instant::now();
-    let cpu_s = cpu_s(pids);
-    let before = (counts.ended.load(Ordering::Relaxed), counts.latency_us.load(Ordering::Relaxed));
+    let cpu_before_s = cpu_s(pids);
+    let ended_before = counts.ended.load(Ordering::Relaxed);
+    let latency_before_us = counts.latency_us.load(Ordering::Relaxed);
     tokio::time::sleep(duration).await;
-    let ended = counts.ended.load(Ordering::Relaxed) - before.0;
-    let latency_us = counts.latency_us.load(Ordering::Relaxed) - before.1;
+    let ended = counts.ended.load(Ordering::Relaxed) - ended_before;
+    let latency_us = counts.latency_us.load(Ordering::Relaxed) - latency_before_us;
     let elapsed = started.elapsed();
-    let cpu_s = self::cpu_s(pids) - cpu_s;
+    let cpu_s = cpu_s(pids) - cpu_before_s;
+
     counts.is_over.store(true, Ordering::Relaxed);
     while let Some(customer) = customers.join_next().await {
         customer.map_err(|error| Failure::new(error.to_string()))?.map_err(Failure::new)?;
     }
+
     let per_second = ended as f64 / elapsed.as_secs_f64();
     let mean_ms = latency_us as f64 / 1000.0 / ended.max(1) as f64;
     let cpu_ms = cpu_s * 1000.0 / ended.max(1) as f64;
@@ -63,6 +67,7 @@ pub(super) async fn measure(
         });
         return Ok(print_json(&value)?);
     }
+
     println!(
         "{} orders ended, {per_second:.0} per second, with {in_flight} in flight",
         grouped(ended)
