@@ -263,6 +263,7 @@ impl Args {
         self.options.log.start("info")?;
         log_notices(&unknown_variables);
         let traces = self.options.traces.start()?;
+
         let saga_hosts = self.options.saga_hosts.clone();
         let saga_credentials = self.options.saga_credentials.take();
         let mut stop = StopSignals::of_service()?;
@@ -273,17 +274,24 @@ impl Args {
         config.crash_loop.skipped = self.skip_entry;
         config.crash_loop.fetched = self.fetch_snapshot;
         config.tracer = traces.tracer(&config.name)?;
+
         let tls = acceptor("clients", client_tls.as_ref(), HTTP)?;
         let of_peers = acceptor("peers", config.peer_tls.as_ref(), &[])?;
-        serving.certificates.extend(tls.clone().map(|acceptor| ("clients", acceptor)));
-        serving.certificates.extend(of_peers.map(|acceptor| ("peers", acceptor)));
+        if let Some(acceptor) = &tls {
+            serving.certificates.push(("clients", acceptor.clone()));
+        }
+        if let Some(acceptor) = of_peers {
+            serving.certificates.push(("peers", acceptor));
+        }
         tokio::spawn(warn_before_expiry(
             client_tls.iter().chain(&config.peer_tls).cloned().collect(),
         ));
+
         let ports = endpoints.bind(socket_mode)?;
         let me = config.members.iter().find(|member| member.name == config.name);
         let mut redis =
             redis.bind(&serving.memory, me.map_or("", Member::peer_address), socket_mode)?;
+
         let files = OpenFiles::raise(1, redis.iter().len());
         serving.connections = files.connections();
         serving.metrics_connections = files.metrics_connections();
@@ -291,6 +299,7 @@ impl Args {
         if let Some(port) = &mut redis {
             files.limit_redis(&mut port.config);
         }
+
         config.redis_address = redis.as_ref().map(|port| port.address.clone()).unwrap_or_default();
         if let Some(me) = config.members.iter_mut().find(|member| member.name == config.name)
             && me.client_urls.is_empty()
@@ -300,6 +309,7 @@ impl Args {
         config.memory_meter = Some(Arc::new(serving.memory.clone()));
         // The nodes of `quorate up` get other peer ports at each start.
         config.guards_address &= !self.until_stdin_closes;
+
         let Some(running) = restart::start(config, &mut stop).await? else { return Ok(()) };
         let handle = running.handle().clone();
         if !running.may_serve() {
@@ -308,9 +318,11 @@ impl Args {
             let outcome = stop.wait(&[handle]).await;
             return end(running, outcome, async {}, traces).await;
         }
+
         crate::file_checks::start(&handle, serving.monitor.clone(), check_settings);
         let sagas = start_sagas(&handle, callable_hosts(saga_hosts, &endpoints)?, saga_credentials);
         serving.sagas = Some(sagas.map_err(serving::no_sagas)?);
+
         let fronts = ports.fronts(tls.as_ref(), &serving);
         let fronts = fronts.map(|(sockets, options)| (handle.clone(), sockets, options));
         let (open, is_open) = watch::channel(false);
@@ -320,6 +332,7 @@ impl Args {
         }
         let addresses = endpoints.urls(client_tls.is_some());
         let opening = tokio::spawn(open_ports(&handle, initial_root, open, &addresses));
+
         let nodes = [handle];
         let outcome = tokio::select! {
             outcome = served.until_stopped(&mut stop, &nodes) => outcome,
@@ -505,6 +518,7 @@ impl Options {
         let cluster_token = self.cluster_token.unwrap_or_else(|| "quorate".to_owned());
         let cluster =
             self.cluster.unwrap_or_else(|| BTreeMap::from([(name.clone(), String::new())]));
+
         let client_urls: Vec<String> = self.advertise_client.into_iter().collect();
         let member = |(member, address): (&String, &String)| {
             Member::new(node_id(&cluster_token, member), member, address)
@@ -515,6 +529,7 @@ impl Options {
             me.region = region(self.region)?;
             me.weight = self.weight.unwrap_or_default();
         }
+
         let own_address = cluster.get(&name).filter(|address| !address.is_empty()).cloned();
         let endpoints = self.listen.endpoints();
         let addresses: Vec<&str> =
@@ -524,6 +539,7 @@ impl Options {
 
         let client_tls = self.tls.for_clients(&data, &addresses)?;
         endpoints.check_tls(client_tls.is_some())?;
+
         let listen_peer = self.listen_peer.or_else(|| own_address.clone());
         let addresses: Vec<&str> = listen_peer
             .iter()
@@ -531,6 +547,7 @@ impl Options {
             .flat_map(|addresses| addresses.split(','))
             .collect();
         let peer_tls = self.tls.for_peers(&data, &addresses)?;
+
         let node = NodeConfig {
             data_dir: Some(data),
             listen_peer,
@@ -556,6 +573,7 @@ impl Options {
             audit_len_bytes: self.limits.audit_bytes.map(|size| size.0),
             ..NodeConfig::default()
         };
+
         let mut serving = ServerOptions { auth: self.auth.options()?, ..ServerOptions::default() };
         serving.slow_call = self.slow_request.map_or(serving.slow_call, |Period(time)| time);
         serving.cors = self.cors.as_deref().map(list);
@@ -564,6 +582,7 @@ impl Options {
         serving.host_whitelist = self.host_whitelist.as_deref().map(list);
         self.limits.apply(&mut serving);
         serving.set_memory(self.redis.memory()?);
+
         let initial_root = self.auth.initial_root(&serving.auth)?;
         let serving =
             ServerOptions { barrier: initial_root.as_ref().map(InitialRoot::barrier), ..serving };

@@ -229,7 +229,7 @@ impl Port<'_> {
         addresses: &[&str],
     ) -> Result<Option<TlsOptions>, Failure> {
         let Port { prefix, trusted_ca, client_cert_auth, crl, allowed, .. } = &self;
-        let (identity, is_made) = match (self.cert, self.key, &self.fixtures) {
+        let (identity, is_generated) = match (self.cert, self.key, &self.fixtures) {
             (Some(cert), Some(key), fixtures) => {
                 if fixtures.is_some() {
                     tracing::warn!("{prefix}auto-tls is ignored, because {prefix}cert-file is set");
@@ -242,13 +242,17 @@ impl Port<'_> {
                 (self_signed(fixtures, &hosts).map_err(|error| tls_failure(&error))?, true)
             }
             (None, None, None) => {
-                let is_vain = trusted_ca.is_some() || *client_cert_auth || crl.is_some();
-                return match is_vain || *allowed != Allowed::default() {
-                    true => Err(Failure::Usage(format!(
+                // Without TLS, a setting that restricts who may connect would have no effect.
+                let restricts_callers = trusted_ca.is_some()
+                    || *client_cert_auth
+                    || crl.is_some()
+                    || *allowed != Allowed::default();
+                if restricts_callers {
+                    return Err(Failure::Usage(format!(
                         "{prefix}cert-file and {prefix}key-file are missing: without them, TLS is off"
-                    ))),
-                    false => Ok(None),
-                };
+                    )));
+                }
+                return Ok(None);
             }
             _ => {
                 return Err(Failure::Usage(format!(
@@ -256,6 +260,7 @@ impl Port<'_> {
                 )));
             }
         };
+
         Ok(Some(TlsOptions {
             identity: Some(identity),
             dialing_identity: None,
@@ -264,7 +269,7 @@ impl Port<'_> {
             client_cert_auth: *client_cert_auth,
             allowed: allowed.clone(),
             // No authority has signed generated certificates.
-            skip_verify: is_made,
+            skip_verify: is_generated,
             protocol,
         }))
     }

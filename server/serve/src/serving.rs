@@ -234,30 +234,10 @@ impl StopSignals {
     pub async fn wait(&mut self, nodes: &[Handle]) -> Result<(), Failure> {
         let mut failures = JoinSet::new();
         for node in nodes {
-            let mut failure = node.failure();
             let name = node.name().to_owned();
-            failures.spawn(async move {
-                // A node whose log failed still serves reads. Only a failed state machine ends the
-                // process.
-                let fatal = |failure: &Option<NodeFailure>| {
-                    matches!(
-                        failure,
-                        Some(
-                            NodeFailure::Machine { .. }
-                                | NodeFailure::Panicked { .. }
-                                | NodeFailure::Restart { .. }
-                                | NodeFailure::Removed
-                        )
-                    )
-                };
-                match failure.wait_for(fatal).await {
-                    // The node has nothing left to do, and a restart would not help.
-                    Ok(failure) if matches!(*failure, Some(NodeFailure::Removed)) => None,
-                    Ok(failure) => failure.as_ref().map(|failure| format!("{name}: {failure}")),
-                    Err(_) => None,
-                }
-            });
+            failures.spawn(fatal_failure(name, node.failure()));
         }
+
         // Ends with the first failure, or when the last node has stopped cleanly; never if there
         // were no nodes.
         let first_failure = async {
@@ -271,6 +251,7 @@ impl StopSignals {
             }
             Ok(())
         };
+
         tokio::select! {
             _ = self.interrupt.recv() => Ok(()),
             _ = self.terminate.recv() => Ok(()),
@@ -280,6 +261,32 @@ impl StopSignals {
                 "{name}: the disk was full, and has space again: start the node again, so that it accepts writes"
             ))),
         }
+    }
+}
+
+/// Waits for a failure that ends the process. `None` if the node has stopped cleanly.
+async fn fatal_failure(
+    name: String,
+    mut failure: watch::Receiver<Option<NodeFailure>>,
+) -> Option<String> {
+    // A node whose log failed still serves reads, so that failure does not end the process.
+    let is_fatal = |failure: &Option<NodeFailure>| {
+        matches!(
+            failure,
+            Some(
+                NodeFailure::Machine { .. }
+                    | NodeFailure::Panicked { .. }
+                    | NodeFailure::Restart { .. }
+                    | NodeFailure::Removed
+            )
+        )
+    };
+    let failure = failure.wait_for(is_fatal).await.ok()?;
+
+    match &*failure {
+        // The node has nothing left to do, and a restart would not help.
+        Some(NodeFailure::Removed) | None => None,
+        Some(failure) => Some(format!("{name}: {failure}")),
     }
 }
 

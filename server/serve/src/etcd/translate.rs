@@ -38,6 +38,8 @@ pub(super) fn translate(
             given.insert(flag.name, checked(flag, value)?);
         }
     }
+
+    // Flags override variables.
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         let Some(text) = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-')) else {
@@ -45,12 +47,14 @@ pub(super) fn translate(
                 "'{argument}' is not a valid flag; all of etcd's flags begin with dashes"
             ));
         };
+
         let (name, value) =
             text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
         if name == "version" {
             translated.wants_version = true;
             return Ok(translated);
         }
+
         let flag = find(name).ok_or_else(|| {
             format!("--{name} is not an etcd flag; `quorate etcd --help` lists all flags")
         })?;
@@ -61,10 +65,12 @@ pub(super) fn translate(
         };
         given.insert(flag.name, checked(flag, &value)?);
     }
+
     if let Some(path) = given.get(CONFIG_FILE).filter(|path| !path.is_empty()) {
         given =
             read(path).and_then(|text| of_file(&text)).map_err(|why| format!("{path}: {why}"))?;
     }
+
     translated.notes = notes(&given);
     translated.serve = serve(&given)?;
     Ok(translated)
@@ -113,6 +119,7 @@ fn notes(given: &BTreeMap<&'static str, String>) -> Vec<String> {
 fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> {
     let get = |name: &str| given.get(name).map(String::as_str).filter(|value| !value.is_empty());
     check_tls(&get)?;
+
     let name = get("name").unwrap_or("default");
     let data = get("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
     let listen_client = addresses(
@@ -122,6 +129,7 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
     let listen_peer =
         addresses("listen-peer-urls", get("listen-peer-urls").unwrap_or("http://localhost:2380"))?;
     let advertised = get("initial-advertise-peer-urls").unwrap_or("http://localhost:2380");
+
     let mut serve: Vec<String> = Vec::new();
     let mut put = |name: &str, value: &str| serve.extend([format!("--{name}"), value.to_owned()]);
     put("auto-compaction-retention", get("auto-compaction-retention").unwrap_or("0"));
@@ -135,6 +143,7 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
         addresses("listen-metrics-urls", urls)?;
         put("listen-metrics", urls);
     }
+
     put("listen-peer", &listen_peer.join(","));
     put("cluster", &cluster(get("initial-cluster"), name, advertised)?);
     put("cluster-token", get("initial-cluster-token").unwrap_or("etcd-cluster"));
@@ -155,6 +164,8 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
         }
     }
     observing(&get, &mut put)?;
+
+    // The remaining flags keep their values, and change at most their names.
     for flag in FLAGS.iter() {
         if let (Effect::Serve(own), Some(value)) = (flag.effect, get(flag.name)) {
             let own = own.unwrap_or(flag.name);
