@@ -39,6 +39,9 @@ const LOCK_FUNCTIONS: [&str; 8] = [
     "guarded-write",
 ];
 
+const REGISTER_FUNCTIONS: [&str; 10] =
+    ["read", "r", "get", "write", "w", "set", "put", "cas", "compare-and-set", "delete"];
+
 /// A sequential model, a kind of transactions, or a workload with an invariant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Subject {
@@ -206,6 +209,7 @@ fn infer_data<'a>(functions: &[&str], read: impl Iterator<Item = &'a Value>) -> 
     let is = |allowed: &[&str]| only(functions, allowed);
     let has = |any: &[&str]| any.iter().any(|f| functions.contains(f));
     let mut read = read.peekable();
+
     let (kind, because) =
         if has(&["rank", "top", "score", "zadd", "zscore", "zrevrank", "zrevrange", "top-n"]) {
             (Kind::Leaderboard, "scores, ranks and tops")
@@ -224,18 +228,7 @@ fn infer_data<'a>(functions: &[&str], read: impl Iterator<Item = &'a Value>) -> 
             && (has(&["append", "put"]) || is(&["get"]) && read.peek() == Some(&&Value::text("")))
         {
             (Kind::Kv, "gets and puts of texts by key")
-        } else if is(&[
-            "read",
-            "r",
-            "get",
-            "write",
-            "w",
-            "set",
-            "put",
-            "cas",
-            "compare-and-set",
-            "delete",
-        ]) {
+        } else if is(&REGISTER_FUNCTIONS) {
             (
                 Kind::Register,
                 if has(&["cas", "compare-and-set"]) {
@@ -247,6 +240,7 @@ fn infer_data<'a>(functions: &[&str], read: impl Iterator<Item = &'a Value>) -> 
         } else {
             return None;
         };
+
     Some(Inferred { subject: Subject::Objects(kind), because })
 }
 

@@ -96,14 +96,14 @@ impl Keep {
         for txn in &txns {
             for written in txn.mops.iter().filter_map(|mop| mop.written()) {
                 let hub = *hubs.entry(written).or_insert_with(|| keep.new_hub());
-                keep.stand_for(hub, txn.id.0);
+                keep.add_member(hub, txn.id.0);
             }
         }
         for txn in &txns {
             for mop in &txn.mops {
                 let Mop::Read(key, seen) = *mop else { continue };
                 for hub in values_seen(seen).iter().filter_map(|value| hubs.get(&(key, value))) {
-                    keep.lean(txn.id.0, *hub);
+                    keep.add_dependency(txn.id.0, *hub);
                 }
             }
         }
@@ -159,62 +159,67 @@ impl Keep {
         self.dependents.len() as u32 - 1
     }
 
-    fn stand_for(&mut self, hub: u32, op: u32) {
+    fn add_member(&mut self, hub: u32, op: u32) {
         self.dependents[op as usize].push(hub);
         self.members[hub as usize - self.op_count].push(op);
     }
 
-    fn lean(&mut self, op: u32, hub: u32) {
+    fn add_dependency(&mut self, op: u32, hub: u32) {
         self.dependents[hub as usize].push(op);
         self.depends_on[op as usize].push(hub);
     }
 
     fn link(&mut self, one: &OpEffect, hubs: &mut FxHashMap<(u32, Hub), u32>) {
-        let mut stands = Vec::new();
-        let mut leans = Vec::new();
+        // The hubs that need this operation, and the hubs that it needs.
+        let mut member_of = Vec::new();
+        let mut needed = Vec::new();
         if !one.is_read {
-            stands.push(Hub::Changed);
+            member_of.push(Hub::Changed);
         }
         if one.is_opaque {
-            leans.push(Hub::Changed);
+            needed.push(Hub::Changed);
             if !one.is_read {
-                stands.push(Hub::Opaque);
+                member_of.push(Hub::Opaque);
             }
         }
+
         let mut observes = one.is_opaque;
         for access in &one.accesses {
             match access {
-                Access::Write { object, value } => stands.push(Hub::Value(*object, *value)),
+                Access::Write { object, value } => member_of.push(Hub::Value(*object, *value)),
                 Access::Read { object, value } => {
                     observes = true;
-                    leans.extend(value.map(|value| Hub::Value(*object, value)));
+                    if let Some(value) = value {
+                        needed.push(Hub::Value(*object, *value));
+                    }
                 }
-                Access::Insert { object, value, .. } | Access::Add { object, value } => {
-                    stands.push(Hub::Value(*object, *value));
-                    leans.push(Hub::Value(*object, *value));
+                Access::Insert { object, value } | Access::Add { object, value } => {
+                    member_of.push(Hub::Value(*object, *value));
+                    needed.push(Hub::Value(*object, *value));
                 }
                 Access::Remove { object, value } => {
                     observes = true;
-                    stands.push(Hub::Value(*object, *value));
-                    leans.push(Hub::Value(*object, *value));
+                    member_of.push(Hub::Value(*object, *value));
+                    needed.push(Hub::Value(*object, *value));
                 }
                 Access::Empty { .. } => observes = true,
                 Access::Saw { object, values, .. } => {
                     observes = true;
-                    leans.extend(values.iter().map(|value| Hub::Value(*object, *value)));
+                    needed.extend(values.iter().map(|value| Hub::Value(*object, *value)));
                 }
             }
         }
         if observes {
-            leans.push(Hub::Opaque);
+            needed.push(Hub::Opaque);
         }
-        for hub in stands {
+
+        for hub in member_of {
             let hub = *hubs.entry((one.object, hub)).or_insert_with(|| self.new_hub());
-            self.stand_for(hub, one.op);
+            self.add_member(hub, one.op);
         }
-        for hub in leans {
+        for hub in needed {
             let hub = *hubs.entry((one.object, hub)).or_insert_with(|| self.new_hub());
-            self.lean(one.op, hub);
+            self.add_dependency(one.op, hub);
         }
     }
 }

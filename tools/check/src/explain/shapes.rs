@@ -120,6 +120,7 @@ fn stale(history: &History, violation: &Violation, read: OpId) -> Option<String>
         history.op(*id).outcome != Outcome::Fail && *id != read && !history.precedes(read, *id)
     };
     let old: Vec<OpId> = writers(history, &op.key, value).filter(may_be_source).collect();
+
     let is_other = |id: &OpId| {
         let other = history.op(*id);
         other.key == op.key && *id != read
@@ -133,12 +134,14 @@ fn stale(history: &History, violation: &Violation, read: OpId) -> Option<String>
         if !is_newer {
             continue;
         }
+
         let reading = reading(history, read);
         let newer = operation(history, later);
         return Some(match &old[..] {
             [] if *value == history.initial => {
                 format!("{reading} although {newer} had finished before that read began.")
             }
+            // Nobody wrote the value, so the read is wrong for another reason.
             [] => continue,
             [only] => {
                 let older = operation(history, *only);

@@ -336,6 +336,7 @@ impl<'a, 'w> Scanner<'a, 'w> {
             return Err(ScanError::bad(self.at, Reason::TooDeep));
         }
         self.depth += 1;
+
         let mut closers: Vec<u8> = Vec::new();
         loop {
             self.skip_blank()?;
@@ -343,6 +344,7 @@ impl<'a, 'w> Scanner<'a, 'w> {
             match byte {
                 b'[' | b'(' | b'{' => {
                     self.at += 1;
+                    // In ASCII, `]` and `}` come two places after `[` and `{`.
                     closers.push(if byte == b'(' { b')' } else { byte + 2 });
                 }
                 b']' | b')' | b'}' => {
@@ -370,6 +372,7 @@ impl<'a, 'w> Scanner<'a, 'w> {
                     self.token()?;
                 }
             }
+
             if closers.is_empty() {
                 self.depth -= 1;
                 return Ok(());

@@ -93,6 +93,7 @@ impl<R: BufRead> Forms<R> {
                     })
                 }
             };
+
             match found {
                 Ok(Found::End) => return Ok(None),
                 Ok(Found::Map { start, end }) => {
@@ -111,6 +112,7 @@ impl<R: BufRead> Forms<R> {
                 }
                 Err(ScanError::Incomplete) if ended => return Err(self.unclosed()),
                 Err(ScanError::Incomplete) => {
+                    // The form is read again from its start, so its partial results are dropped.
                     self.list = list;
                     self.entry.clear();
                     let more = self.source.more();
@@ -148,6 +150,8 @@ fn edn_map(
             _ => Ok(Found::End),
         };
     }
+
+    // The first byte shows whether the operations are in a list.
     if *list == List::Unknown {
         *list = match scanner.peek()? {
             b'[' => List::Until(b']'),
@@ -159,6 +163,7 @@ fn edn_map(
             scanner.skip_blank()?;
         }
     }
+
     let byte = scanner.peek()?;
     if *list == List::Until(byte) {
         *list = List::Closed;
@@ -170,6 +175,7 @@ fn edn_map(
     if *list == List::Closed {
         return Err(scanner.unexpected(scanner.at(), "nothing more after the list of operations"));
     }
+
     let start = scanner.at();
     if byte == b'#' {
         // A record, such as `#jepsen.history.Op{…}`.
@@ -179,6 +185,7 @@ fn edn_map(
     if scanner.peek()? != b'{' {
         return Err(scanner.unexpected(scanner.at(), WANTED));
     }
+
     scanner.bump();
     edn_fields(&mut scanner, entry)?;
     Ok(Found::Map { start, end: scanner.at() })

@@ -126,11 +126,13 @@ impl<'h, W: Write> Writer<'h, W> {
     /// outcome.
     fn line(&mut self, line: Line<'h>, doubts: u32) -> io::Result<()> {
         self.out.write_all(b"{")?;
+
         match line {
             Line::Invoke(op) => {
                 self.word("type", "invoke")?;
                 self.client_fields(op, doubts)?;
                 let request;
+                // A transaction without an input gets one from its result.
                 let input = match (&op.input, &op.output) {
                     (Value::Nil, output) if &*op.f == "txn" => {
                         request = request_of(output);
@@ -140,6 +142,7 @@ impl<'h, W: Write> Writer<'h, W> {
                 };
                 self.what(op, &[("value", input)], op.time.map(|(call, _)| call))?;
             }
+
             Line::Return(op) => {
                 self.word("type", outcome(op))?;
                 self.client_fields(op, doubts)?;
@@ -150,6 +153,7 @@ impl<'h, W: Write> Writer<'h, W> {
                 };
                 self.what(op, &[("value", value)], op.time.and_then(|(_, ret)| ret))?;
             }
+
             Line::Whole(op) => {
                 self.word("type", outcome(op))?;
                 self.client_fields(op, doubts)?;
@@ -163,9 +167,11 @@ impl<'h, W: Write> Writer<'h, W> {
                     _ => self.what(op, &[("input", &op.input), ("output", &op.output)], time)?,
                 }
             }
+
             Line::FaultBegin(id, fault) => self.fault("begin", id, fault)?,
             Line::FaultEnd(id, fault) => self.fault("end", id, fault)?,
         }
+
         self.out.write_all(b"}\n")
     }
 

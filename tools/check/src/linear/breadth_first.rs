@@ -162,10 +162,13 @@ impl<'a> BreadthFirst<'a> {
         self.next.clear();
         self.visited.clear();
         self.arrived.clear();
+
         let front = self.window.front_op();
         let (word, bit) = word_and_bit(self.window.front_slot());
         let mut done = vec![0; space.timeline.words];
         let is_overwrite = space.timeline.kind(front) == Kind::Overwrite;
+
+        // Moves append further configurations to the ones that this round began with.
         let came = self.current.heads.len();
         let mut at = 0;
         while at < self.current.heads.len() {
@@ -174,12 +177,14 @@ impl<'a> BreadthFirst<'a> {
                 self.current.truncate(came);
                 return Ok(false);
             }
+
             done.copy_from_slice(self.current.done(at));
             let mut head = self.current.heads[at];
             self.place_reads(space, &mut head, &mut done)?;
             self.current.replace(at, head, &done);
             self.placed = self.placed.max(head.placed as usize);
             at += 1;
+
             if done[word] & bit != 0 {
                 self.arrive(space, head, &mut done)?;
                 continue;
@@ -187,6 +192,7 @@ impl<'a> BreadthFirst<'a> {
             if !insert(&mut self.visited, &self.window, space, &head, &done, &mut self.free)? {
                 continue;
             }
+
             // The configurations that a move leads to need not pass the return as well: passing
             // first and moving later gives the same result.
             if is_overwrite && front < head.freed && at <= came {
@@ -194,6 +200,7 @@ impl<'a> BreadthFirst<'a> {
                 done[word] |= bit;
                 self.arrive(space, Head { link, placed: head.placed + 1, ..head }, &mut done)?;
             }
+
             let after = space.machine.step(head.state, front)?;
             self.moves.find(space, &self.window, head.state, head.spent, &done, after.is_some())?;
             self.expand(space, head, &mut done)?;

@@ -106,6 +106,7 @@ impl<'a> DepthFirst<'a> {
                 let order: Vec<u32> = self.frames.iter().map(|frame| frame.op).collect();
                 return Ok(Some(End::Order(straighten(self.timeline, &order))));
             }
+
             if let Some((op, state)) = self.choose(space)? {
                 self.place(space, op, state, self.next + 1)?;
                 self.settle(space)?;
@@ -119,12 +120,14 @@ impl<'a> DepthFirst<'a> {
                 self.failed.insert(config, &space.spent)?;
                 stalled += 1;
             }
+
             if self.best.offer(self.window.front(), &self.frames) {
                 stalled = 0;
                 if self.failed.len() > FAILED_MAX {
                     self.failed.clear();
                 }
             }
+
             if !self.go_back() {
                 let front = self.best.front;
                 let order = straighten(self.timeline, &std::mem::take(&mut self.best.order));

@@ -93,11 +93,13 @@ impl Moves {
         self.list.clear();
         self.gather(space, window, spent, done);
         space.budget.step((self.open.len() + self.doubtful.len()) as u64)?;
+
         let timeline = space.timeline;
         let machine = &mut space.machine;
         let front = window.front_op();
         for at in 0..self.open.len() {
             let (rank, op) = self.open[at];
+            // Of operations that behave the same, only the one that returns first is tried.
             let seen = &mut self.seen[timeline.class(op) as usize];
             let is_later_twin = std::mem::replace(seen, self.round) == self.round;
             if is_later_twin || op == front || !machine.peek(state, op)?.is_legal {
@@ -109,8 +111,10 @@ impl Moves {
                 self.list.push(Move { priority: Priority::Happened, rank, op });
             }
         }
+
         for at in 0..self.doubtful.len() {
             let (group, op) = self.doubtful[at];
+            // An operation of unknown outcome that changes nothing need not be placed.
             if machine.peek(state, op)?.stays {
                 continue;
             }
@@ -120,6 +124,7 @@ impl Moves {
                 self.list.push(Move { priority: Priority::MayHappen, rank: group, op });
             }
         }
+
         self.list.sort_unstable();
         Ok(())
     }

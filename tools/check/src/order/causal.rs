@@ -117,6 +117,8 @@ pub(super) fn weak(
     for (op, reads) in rw_sets.reads.iter().enumerate() {
         let op = op as u32;
         excluded.clear();
+
+        // A read must not return the initial value after a known write.
         for read in reads {
             known_writes(case, rw_sets, &causality.clocks, op, *read, |write| {
                 excluded.push((write, read.source));
@@ -128,6 +130,8 @@ pub(super) fn weak(
                 return close(case, &causality.graph, WRITE_CO_INIT_READ).map(Some);
             }
         }
+
+        // It must not return a value that a known write has overwritten.
         let clocks = &causality.clocks;
         let overwritten = excluded
             .iter()
@@ -137,6 +141,8 @@ pub(super) fn weak(
             causality.graph.add(*write, *source, why, 1);
             return close(case, &causality.graph, WRITE_CO_READ).map(Some);
         }
+
+        // The reads of one operation must agree on one order of the writes.
         if reads.len() > 1 && contradicts(case, clocks, &excluded)? {
             for (write, source) in &excluded {
                 let why = Why::Before { reader: op, shown: Visibility::Path };

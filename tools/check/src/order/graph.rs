@@ -198,8 +198,11 @@ impl Graph {
         round: u32,
         budget: &Budget<'_>,
     ) -> Result<Option<Vec<u32>>, Exhausted> {
+        // A breadth-first search in which session edges cost nothing. For each node: its cost, and
+        // the edge that reached it.
         let mut reached = vec![(u32::MAX, u32::MAX); self.nodes];
         let mut next = VecDeque::from([(from, 0_u32)]);
+        // The first visit of `from` does not end the search, so `to` can be the same node.
         let mut first = true;
         while let Some((node, cost)) = next.pop_front() {
             if !first && node == to {
@@ -209,6 +212,7 @@ impl Graph {
                 continue;
             }
             first = false;
+
             let leaving = index.of(node);
             budget.step(1 + leaving.len() as u64)?;
             for at in leaving {
@@ -226,9 +230,11 @@ impl Graph {
                 }
             }
         }
+
         if reached[to as usize].1 == u32::MAX {
             return Ok(None);
         }
+
         let mut path = Vec::new();
         let mut node = to;
         loop {

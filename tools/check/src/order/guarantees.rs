@@ -153,6 +153,7 @@ impl Conditions<'_> {
         let rw_sets = self.rw_sets;
         let reads = &rw_sets.reads[op as usize];
         case.budget.step(1 + reads.len() as u64)?;
+
         let is_future = |source: u32| {
             let of = &case.sessions.of;
             let position = &case.sessions.position;
@@ -170,6 +171,7 @@ impl Conditions<'_> {
             }
             return report::cycle(case, &graph, &cycle, FUTURE).map(Some);
         }
+
         let visible = self.visible(op)?;
         for (object, write, shown) in visible {
             let read = reads
@@ -179,6 +181,7 @@ impl Conditions<'_> {
             if read.source == write {
                 continue;
             }
+            // No order puts a visible write before the initial value.
             if read.source == INITIAL {
                 self.graph.add(write, op + self.graph.knows, Why::Visible(shown), 1);
                 self.graph.add(op + self.graph.knows, write, Why::Initial, 1);
@@ -188,6 +191,7 @@ impl Conditions<'_> {
             }
             self.graph.add(write, read.source, Why::Before { reader: op, shown }, 1);
         }
+
         self.remember(op);
         Ok(None)
     }
@@ -201,6 +205,7 @@ impl Conditions<'_> {
         let mut visible = Vec::new();
         let sources = || reads.iter().map(|read| read.source).filter(|source| *source != INITIAL);
         let is_read = |object: &u32| reads.iter().any(|read| read.object == *object);
+
         if reads.len() > 1 {
             // The source of one object may also write another object that the operation reads.
             for source in sources() {
@@ -209,6 +214,7 @@ impl Conditions<'_> {
                 visible.extend(writes.map(|object| (*object, source, Visibility::By(op))));
             }
         }
+
         match self.level {
             Level::ReadYourWrites => {
                 self.own.resize(rw_sets.writers.len(), INITIAL);
@@ -239,8 +245,9 @@ impl Conditions<'_> {
                             continue;
                         };
                         let last = last_among(&writers[at].1, count, &case.sessions);
-                        visible
-                            .extend(last.map(|write| (read.object, write, Visibility::By(source))));
+                        if let Some(write) = last {
+                            visible.push((read.object, write, Visibility::By(source)));
+                        }
                     }
                 }
             }

@@ -113,12 +113,16 @@ fn generic(case: &Case<'_>, level: Level) -> Result<Verdict, Exhausted> {
     /// linearizable.
     const TRY: u64 = 1 << 16;
     let steps = TRY + 4 * case.len() as u64;
+
+    // One order for all sessions satisfies every level here.
     let found = ReadWriteSets::find(case, Results::All)?;
     let rw_sets = if let Found::ReadWriteSets(rw_sets, _) = &found { Some(rw_sets) } else { None };
     let hints = Hints { own: None, clocks: None, rw_sets, steps };
     if let Outcome::Order(order) = search(case, hints)? {
         return Ok(by_one_order(case, level, order));
     }
+
+    // Causal memory implies PRAM, and PRAM implies three of the session guarantees.
     let pram = pram(case, if level == Level::Pram { u64::MAX } else { steps })?;
     match (pram, level) {
         (verdict, Level::Pram) => return Ok(verdict),
@@ -136,6 +140,7 @@ fn generic(case: &Case<'_>, level: Level) -> Result<Verdict, Exhausted> {
         }
         _ => {}
     }
+
     if case.len() > small::MOST {
         let what = "the values do not show which write each read saw, and there are too many operations to try all \
              possibilities";
@@ -146,6 +151,7 @@ fn generic(case: &Case<'_>, level: Level) -> Result<Verdict, Exhausted> {
             "of all possible causal orders, one explains all results",
         )));
     }
+
     let stuck = Stuck {
         scope: String::new(),
         order: Vec::new(),

@@ -96,6 +96,7 @@ impl ReadWriteSets {
             elements: FxHashMap::default(),
             rw_sets,
         };
+
         let mut seen: Vec<Vec<Access>> = Vec::with_capacity(case.len());
         for (at, item) in case.items.iter().enumerate() {
             case.budget.step(1)?;
@@ -114,6 +115,7 @@ impl ReadWriteSets {
             seen.push(own);
         }
         collector.group(case);
+
         let mut held = case.budget.hold(0)?;
         let mut total = 0;
         for (at, accesses) in seen.iter().enumerate() {

@@ -348,6 +348,7 @@ impl<'a> Search<'a> {
             self.states[self.objects[*op as usize] as usize] = state;
             self.frontier[self.case.sessions.of[*op as usize] as usize] += 1;
         }
+
         let open = (0..self.frontier.len() as u32).filter_map(|session| self.next(session));
         let blocked = open.map(|op| {
             let why = if self.is_legal(op) {
@@ -359,9 +360,11 @@ impl<'a> Search<'a> {
             (self.case.id(op), why)
         });
         let blocked = blocked.collect();
+
         let mut shown = Vec::new();
         for (at, item) in self.case.items.iter().enumerate() {
             let slot = self.objects[at] as usize;
+            // Objects are numbered by their first use, so each is shown once.
             if slot == shown.len() {
                 let state = self.table.show(self.states[slot]);
                 let name = self
@@ -375,6 +378,7 @@ impl<'a> Search<'a> {
                 });
             }
         }
+
         Ok(Stuck {
             scope: String::new(),
             order: self.case.ids(order),

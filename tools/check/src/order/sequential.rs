@@ -143,6 +143,7 @@ fn derive(
             let writers = &rw_sets.writers[read.object as usize];
             case.budget.step(1 + writers.len() as u64)?;
             for (session, ops) in writers {
+                // A write that precedes the read must precede its source.
                 let before = last_among(ops, clocks.past(op)[*session as usize], sessions);
                 if let Some(write) = before
                     && write != read.source
@@ -151,6 +152,8 @@ fn derive(
                     let why = Why::Before { reader: op, shown: Visibility::Path };
                     graph.add(write, read.source, why, round);
                 }
+
+                // A write that follows the source must follow the read.
                 let first =
                     ops.partition_point(|write| !clocks.precedes(sessions, read.source, *write));
                 let after = ops[first..].iter().find(|write| **write != op);
@@ -159,6 +162,7 @@ fn derive(
                 {
                     graph.add(op, *write, Why::After { writer: read.source }, round);
                 }
+
                 // All writes before the first one that follows the source should precede the
                 // source.
                 let last =

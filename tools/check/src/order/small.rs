@@ -308,6 +308,7 @@ impl<'a> Small<'a> {
     ) -> Result<bool, Exhausted> {
         let all: Set = (1 << self.case.len()) - 1;
         self.case.budget.step(u64::from(all))?;
+
         // By set: the world after its effects, computed from the set without its last effect.
         let mut worlds: Vec<World> = vec![self.initial(); all as usize + 1];
         for (at, op) in order.iter().enumerate() {
@@ -316,6 +317,9 @@ impl<'a> Small<'a> {
                 worlds[(set | 1 << op) as usize] = self.effect(&worlds[set as usize], *op)?;
             }
         }
+
+        // For each operation in turn: the visible sets that the level allows and that give its
+        // result.
         let is_closed = |set: Set| members(set).all(|op| before[op as usize] & !set == 0);
         let mut seen: Vec<Set> = vec![0];
         for op in &self.case.sessions.ops[session] {
@@ -333,6 +337,7 @@ impl<'a> Small<'a> {
                     next.push(set);
                 }
             }
+
             if next.is_empty() {
                 return Ok(false);
             }

@@ -67,12 +67,14 @@ pub fn analyse_with(
         let assumptions = Assumptions { linearizable_keys, ..assumptions };
         order_versions(assumptions, txns, history, &mut inference, &mut tally, budget)?;
     }
+
     let describer = Describer { txns, inference: &inference, history };
     direct::find(&describer, &mut tally, budget)?;
     let graph = Graph::new(txns, &inference, history, &mut held, budget)?;
     let summary = cyclic::find(&graph, &describer, &mut tally, budget)?;
     let ambiguous = ambiguous(&describer);
     let (findings, counts) = tally.finish();
+
     let mut statistics = figures(txns, &inference);
     let mut statistic = |name: &str, value: String| statistics.push((name.to_owned(), value));
     statistic("edges", graph.arc_count().to_string());
@@ -80,6 +82,7 @@ pub fn analyse_with(
     if summary.cut_short > 0 {
         statistic("searches for cycles cut short", summary.cut_short.to_string());
     }
+
     for (name, count) in counts {
         let shown = count.min(MAX_FINDINGS_PER_NAME);
         statistic(
@@ -106,6 +109,7 @@ fn order_versions(
 ) -> Result<(), Exhausted> {
     for key in 0..txns.keys.len() as u32 {
         budget.step(1 + inference.by_key.reads(key).len() as u64)?;
+
         let mut level = Level::ReadCommitted;
         let mut cycle = find_cycle(&inference.versions[key as usize]);
         if cycle.is_none() && assumptions.apply_to(txns.kind) {
@@ -125,6 +129,7 @@ fn order_versions(
                 Level::TransactionalCausal
             };
         }
+
         if let Some(cycle) = cycle
             && tally.count("cyclic versions")
         {

@@ -116,6 +116,7 @@ impl<'g> Searcher<'g> {
         let mut left = 8 * arcs as u64 + FREE_STEPS;
         let mut best: Option<Vec<Step>> = None;
         let mut cut_short = false;
+
         // Without forbidden edges, the first attempt succeeds. Otherwise, short attempts from every
         // start are better than one long attempt.
         let is_free = matches!(query.policy, Policy::Never | Policy::Any);
@@ -130,12 +131,14 @@ impl<'g> Searcher<'g> {
                     if left == 0 || more == 0 {
                         return Ok(best.map_or(Found::CutShort, Found::Cycle));
                     }
+
                     let limit = each_try.min(left);
                     let (cycle, steps) = self.through_edge(components, query, node, at, limit);
                     budget.step(steps)?;
                     left -= steps.min(left);
                     cut_short |= cycle.is_none() && steps >= limit;
                     if let Some(cycle) = cycle {
+                        // No cycle is shorter.
                         if cycle.len() == 2 {
                             return Ok(Found::Cycle(cycle));
                         }
@@ -146,10 +149,12 @@ impl<'g> Searcher<'g> {
                     more -= usize::from(best.is_some());
                 }
             }
+
             if best.is_some() || !cut_short {
                 break;
             }
         }
+
         Ok(match best {
             Some(cycle) => Found::Cycle(cycle),
             None if cut_short => Found::CutShort,
@@ -171,15 +176,18 @@ impl<'g> Searcher<'g> {
         let mut steps = 0;
         self.tries += 1;
         self.queue.clear();
+
         let Some(memory) = query.remember(first.label(), 0) else { return (None, 1) };
         let state = first.to * MEMORIES as u32 + memory;
         self.meet(state, u32::MAX, first_arc, false);
+
         while let Some(state) = self.queue.pop_front() {
             let node = state / MEMORIES as u32;
             let memory = state % MEMORIES as u32;
             if node == start {
                 return (Some(self.walk(start, state)), steps);
             }
+
             for (at, arc) in (0..).zip(graph.arcs(node)) {
                 steps += 1;
                 if components.of(arc.to) != components.of(node) {
@@ -194,6 +202,7 @@ impl<'g> Searcher<'g> {
                 }
                 self.meet(arc.to * MEMORIES as u32 + memory, state, at, arc.label() == Label::On);
             }
+
             if steps >= limit {
                 break;
             }

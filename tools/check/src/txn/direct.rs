@@ -217,6 +217,8 @@ impl Direct<'_> {
             };
             reads.iter().find(has).copied().expect("the longest list was read")
         };
+
+        // Elements of the longest list without a valid writer.
         let chain: Vec<(usize, u32)> = self.inference.chain(key).collect();
         for (at, writer) in order.writers.iter().enumerate() {
             if self.is_sound(*writer) {
@@ -229,6 +231,7 @@ impl Direct<'_> {
                 self.dirty_update(key, aborted, element, *writer);
             }
         }
+
         if !longest.is_empty() {
             let read = first_with(longest.len() - 1);
             self.duplicates(key, read);
@@ -238,6 +241,8 @@ impl Direct<'_> {
                 }
             }
         }
+
+        // Reads that are not a prefix of the longest list.
         for at in &order.strays {
             let stray = reads[*at as usize];
             let txns = self.txns;
@@ -251,6 +256,7 @@ impl Direct<'_> {
             self.duplicates(key, stray);
             self.incompatible(key, stray, first_with(longest.len() - 1));
         }
+
         for read in reads {
             self.intermediate_element(key, *read);
         }

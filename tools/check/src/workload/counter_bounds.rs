@@ -66,6 +66,7 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     let (adds, reads) = parse(history, budget)?;
     findings.statistic("additions", &adds.len());
     findings.statistic("reads", &reads.len());
+
     if reads.is_empty() {
         findings.doubt(Cause::NoMethod, "no read succeeded");
     }
@@ -73,6 +74,7 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
         findings.doubt(Cause::NoRealTime, "");
         return Ok(findings.report(""));
     }
+
     let called = Sums::of(adds.iter().map(|add| (add.called, add.delta)).collect());
     let done = adds.iter().filter(|add| add.returned != Point::NEVER);
     let done = Sums::of(done.map(|add| (add.returned, add.delta)).collect());
@@ -92,10 +94,12 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
         if (low..=high).contains(&value) {
             continue;
         }
+
         wrong += 1;
         if findings.is_full() {
             continue;
         }
+
         budget.step(adds.len() as u64)?;
         let is_low = value < low;
         let missing = if is_low { low - surely_more - value } else { value - maybe_more };
@@ -110,6 +114,7 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
             )
         });
     }
+
     findings.statistic("reads out of bounds", &wrong);
     findings.statistic("widest bounds", &widest);
     Ok(findings.report("each read lies within its bounds"))

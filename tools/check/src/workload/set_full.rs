@@ -113,6 +113,7 @@ impl SetFull {
         let mut never = 0u64;
         let mut stable_after = Vec::new();
         let mut lost_after = Vec::new();
+
         for (at, element) in added() {
             let describe = |id| history.describe(id);
             let value = parsed.names.value(at as u32);
@@ -150,14 +151,17 @@ impl SetFull {
                 _ => never += 1,
             }
         }
+
         if stable == 0 {
             findings.doubt(Cause::NoMethod, "no element that was added was read");
         }
+
         findings.statistic("reads", &parsed.reads.len());
         findings.statistic("stable", &stable);
         findings.statistic("lost", &lost);
         findings.statistic("never read", &never);
         findings.statistic("stale", &stale);
+
         let unit = if history.ops.iter().any(|op| op.time.is_some()) { "ns" } else { "ranks" };
         for (name, mut latencies) in [("stable after", stable_after), ("lost after", lost_after)] {
             if !latencies.is_empty() {
@@ -237,6 +241,7 @@ fn parse(history: &History, budget: &Budget<'_>) -> Result<Parsed, Stop> {
     let names = Interner::default();
     let elements = Vec::new();
     let mut parsed = Parsed { names, elements, reads: Vec::new(), attempts: 0 };
+
     for (id, op) in history.iter() {
         budget.step(1)?;
         match &*op.f {
@@ -260,16 +265,17 @@ fn parse(history: &History, budget: &Budget<'_>) -> Result<Parsed, Stop> {
                     })?,
                 };
                 budget.step(given.len() as u64)?;
-                let elements = given.iter().map(|value| {
+
+                let mut elements = Vec::with_capacity(given.len());
+                for value in given {
                     let (number, element) = element(&mut parsed, value);
                     element.is_known_by(op.ret, id);
                     if element.last_there.is_none_or(|(there, _)| there < op.ret) {
                         element.last_there = Some((op.ret, id));
                     }
-                    number
-                });
-                let elements = elements.collect();
-                parsed.reads.push(Read { id, called: op.call, elements });
+                    elements.push(number);
+                }
+                parsed.reads.push(Read { id, called: op.call, elements: elements.into() });
             }
             "read" | "read-all" | "members" => {}
             _ => return Err(unknown_function(KIND, id, op, "add and read").into()),

@@ -163,9 +163,11 @@ impl<'o, 'h> Guarantees<'o, 'h> {
                 last[of] = Some(*id);
             }
         }
+
         if self.level != Level::WritesFollowReads {
             return Ok(());
         }
+        // A write must follow the newest write that its session has read.
         for ops in &self.sessions.ops {
             let mut newest: Option<OpId> = None;
             for id in ops {

@@ -66,6 +66,8 @@ impl ReadWriteSets {
         let mut elements: FxHashMap<u32, Vec<u32>> = FxHashMap::default();
         let mut rw_sets =
             ReadWriteSets { reads: vec![Vec::new(); count], writes: vec![Vec::new(); count] };
+
+        // All writes come first, because a read can precede its source in the history.
         let mut found = Vec::with_capacity(operations.items.len());
         for item in &operations.items {
             let Some(accesses) = sure_accesses(operations, item) else { return Ok(None) };
@@ -85,6 +87,7 @@ impl ReadWriteSets {
             }
             found.push((item.id, accesses));
         }
+
         for (id, accesses) in found {
             let reads = &mut rw_sets.reads[id.at()];
             for access in accesses {
@@ -117,6 +120,7 @@ impl ReadWriteSets {
                 }
             }
         }
+
         Ok(Some(rw_sets))
     }
 

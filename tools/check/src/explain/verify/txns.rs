@@ -224,6 +224,8 @@ impl<'h> Txns<'h> {
         budget: &Budget<'_>,
     ) -> Result<Option<bool>, NotConfirmed> {
         let mut shares_key = false;
+
+        // A list that was read shows which appends came later.
         for mop in &from.mops {
             let Mop::Read(key, seen) = *mop else { continue };
             if from.id != to.id
@@ -235,6 +237,8 @@ impl<'h> Txns<'h> {
                 }
             }
         }
+
+        // A register needs evidence that the write of `to` came later.
         for (key, seen) in from.external_reads() {
             if !to.writes_key(key) || from.id == to.id || matches!(seen, Value::List(_)) {
                 continue;
@@ -242,12 +246,14 @@ impl<'h> Txns<'h> {
             shares_key = true;
             let seen_values = values_seen(seen);
             let Some(value) = seen_values.first() else {
+                // Nil is the initial version only if nobody writes it.
                 let is_nil_written = self.writers.contains_key(&(key, &Value::Nil));
                 if self.has_happened(to) && !is_nil_written {
                     return Ok(Some(true));
                 }
                 continue;
             };
+
             let Some(writer) = self.only_writer(key, value) else { continue };
             let in_order =
                 writer.id != to.id && self.is_before(level, writer, to) && is_certain(to);
@@ -255,6 +261,7 @@ impl<'h> Txns<'h> {
                 return Ok(Some(true));
             }
         }
+
         Ok(if shares_key { None } else { Some(false) })
     }
 
@@ -276,6 +283,7 @@ impl<'h> Txns<'h> {
             if self.only_writer(key, value).is_none() {
                 continue;
             }
+
             for reader in
                 readers.iter().map(|at| &self.txns[*at as usize]).filter(|txn| is_certain(txn))
             {
@@ -297,6 +305,8 @@ impl<'h> Txns<'h> {
                         return Ok(true);
                     }
                 }
+
+                // A transaction that read this version and wrote the key made a later version.
                 let overwrites = reader.external_reads().any(|read| read == (key, value));
                 if !overwrites || !reader.writes_key(key) {
                     continue;
@@ -305,8 +315,11 @@ impl<'h> Txns<'h> {
                     return Ok(true);
                 }
                 let last = reader.last_writes().into_iter().find(|(k, _)| *k == key);
-                reached
-                    .extend(last.map(|(_, value)| value).filter(|value| !reached.contains(value)));
+                if let Some((_, later)) = last
+                    && !reached.contains(&later)
+                {
+                    reached.push(later);
+                }
             }
         }
         Ok(false)

@@ -33,6 +33,7 @@ pub fn views(
         Level::Linearizable | Level::Sequential => return Err(Flaw::WrongForm(level).into()),
         _ => return Err(Why::NoMethod(level).into()),
     }
+
     let sessions = Sessions::of(operations);
     let mut given: Vec<Option<&View>> = vec![None; sessions.ops.len()];
     for view in views {
@@ -41,6 +42,7 @@ pub fn views(
             return Err(Flaw::WrongForm(level).into());
         }
     }
+
     let mut whole = Vec::with_capacity(given.len());
     for (at, view) in given.into_iter().enumerate() {
         let session = SessionId(at as u32);
@@ -54,11 +56,15 @@ pub fn views(
     if level == Level::Pram {
         return Ok(());
     }
+
+    // Causal memory also needs a causal order that all views respect. The order that the views
+    // imply is tried first, then the one that the values determine.
     let by_views = sessions.causes_by_views(operations, &whole)?;
     let respected = sessions.respect(operations, &whole, &by_views, budget)?;
     if respected.is_ok() {
         return Ok(());
     }
+
     let rw_sets = ReadWriteSets::of(operations, budget)?.ok_or(Why::NoMethod(level))?;
     let session_of = |id: OpId| operations.history.op(id).session.0 as usize;
     match rw_sets.causes(&sessions, &session_of) {

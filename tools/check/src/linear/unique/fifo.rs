@@ -81,6 +81,7 @@ fn take_all(
     values: &[Stored],
     budget: &Budget<'_>,
 ) -> Result<Result<Vec<u32>, [Stored; 2]>, Exhausted> {
+    // An insertion returns no later than its removal, and a removal is called no earlier.
     let insert_until = |value: &Stored| value.insert_until.min(value.remove_until);
     let remove_from = |value: &Stored| value.remove_from.max(value.insert_from);
     let sorted = |key: &dyn Fn(&Stored) -> u32| {
@@ -91,6 +92,7 @@ fn take_all(
     };
     let inserts = [sorted(&|value| value.insert_from), sorted(&insert_until)];
     let removes = [sorted(&remove_from), sorted(&|value| value.remove_until)];
+
     let mut taken = vec![false; values.len()];
     // The number of its two orders in which a value has no predecessor left.
     let mut free = vec![0_u8; values.len()];
@@ -99,6 +101,7 @@ fn take_all(
     let mut order = Vec::with_capacity(values.len());
     while order.len() < values.len() {
         budget.step(1)?;
+
         let mut earliest = [0_u32; 2];
         for (kind, [calls, returns]) in [&inserts, &removes].into_iter().enumerate() {
             let [called, returned] = &mut positions[kind];
@@ -116,6 +119,8 @@ fn take_all(
                 }
             }
         }
+
+        // If no value is ready, the earliest values of the two orders must precede each other.
         match ready.pop() {
             Some(value) => {
                 taken[value as usize] = true;

@@ -48,6 +48,7 @@ pub(super) fn pair(events: &[Event]) -> Option<Result<Contents, Box<Violation>>>
     let mut numbers = Numbers::of(events.iter().filter_map(inserted));
     let mut values = Vec::new();
     let mut empties = Vec::new();
+
     for (at, event) in events.iter().enumerate() {
         let Action::Insert { value } = event.action else { continue };
         if numbers.put(value, values.len() as u32) != NOTHING {
@@ -62,6 +63,7 @@ pub(super) fn pair(events: &[Event]) -> Option<Result<Contents, Box<Violation>>>
             remove_until: NEVER,
         });
     }
+
     for (at, event) in events.iter().enumerate() {
         match event.action {
             Action::Empty => empties.push(at as u32),
@@ -82,6 +84,7 @@ pub(super) fn pair(events: &[Event]) -> Option<Result<Contents, Box<Violation>>>
             _ => {}
         }
     }
+
     // An insertion of unknown outcome whose value was never observed may not have happened.
     values.retain(|stored| stored.remove != NOTHING || events[stored.insert as usize].certain);
     Some(Ok(Contents { values, empties }))

@@ -139,6 +139,7 @@ impl<'c, 'b, 'a> CausalPast<'c, 'b, 'a> {
                 budget.step(1 + self.width as u64 / 8)?;
                 self.learn(cause, &mut known);
             }
+
             for (at, source) in sources.iter().enumerate() {
                 let is_repeated =
                     sources[..at].iter().rev().take_while(|other| other.key == source.key);
@@ -156,6 +157,7 @@ impl<'c, 'b, 'a> CausalPast<'c, 'b, 'a> {
                     count(&mut self.held, before_rule, &forced)?;
                 }
             }
+
             for cause in before.into_iter().chain(writers) {
                 self.release(cause);
             }

@@ -319,6 +319,9 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
                 chosen
             }
         };
+
+        // Resolves backward along the trail until one literal of the current depth is left. That
+        // one gets the first place in the clause.
         let depth = self.guesses.len() as u32;
         let mut clause: Vec<Literal> = vec![0];
         let mut open = 0;
@@ -336,6 +339,7 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
                     _ => clause.push(literal),
                 }
             }
+
             let pivot = loop {
                 at -= 1;
                 if self.marked[variable(self.trail[at])]
@@ -349,10 +353,12 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
                 clause[0] = not(pivot);
                 break;
             }
+
             let forced_by = self.forced_by[variable(pivot)];
             proof.clauses.push(forced_by);
             reason = self.clauses[forced_by as usize].clone();
         }
+
         self.marked.fill(false);
         self.adopt(clause, proof)
     }

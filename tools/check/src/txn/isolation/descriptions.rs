@@ -103,6 +103,7 @@ impl Describer<'_> {
         if let Some(derived) = &step.derived {
             return derived.clone();
         }
+
         let [from, to] = [step.from, step.to].map(|txn| self.name(txn));
         let wrote = self.wrote();
         match step.why {
@@ -123,6 +124,7 @@ impl Describer<'_> {
                     self.key(key)
                 )
             }
+
             Why::ReadWrite { key, .. } if self.included.txns.kind == Kind::ListAppend => {
                 let misses = self.misses(step.from, step.to, key);
                 misses.unwrap_or_else(|| {
@@ -187,6 +189,7 @@ impl Describer<'_> {
                         self.wrote()
                     ),
                 };
+
                 let derived = format!(
                     "{} read {other} at {} too, so that one of the two versions was not there yet or had been replaced",
                     self.name(reader),
@@ -196,6 +199,7 @@ impl Describer<'_> {
                 let misses = Step { from: reader, to: second, why, derived: Some(derived) };
                 self.cycle("non-repeatable read", &[reads, misses], &[])
             }
+
             Contradiction::LostUpdate { key, source, first, second } => {
                 let missed = |from, to| Step {
                     from,

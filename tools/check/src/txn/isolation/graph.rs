@@ -91,12 +91,16 @@ pub fn component(
     const UNSEEN: u32 = u32::MAX;
     const DONE: u32 = u32::MAX - 1;
     let _held = budget.hold(20 * graph.len() as u64)?;
+
     // Each node's number in discovery order, lowered to the smallest number that it reaches.
     let mut low = vec![UNSEEN; graph.len()];
     let mut found = 0;
     let mut stack: Vec<u32> = Vec::new();
+    // Tarjan's algorithm without recursion. For each node on the path: its number, and its next
+    // edge.
     let mut path: Vec<(u32, u32, usize)> = Vec::new();
     let mut smallest: Option<Vec<u32>> = None;
+
     for root in roots {
         if low[*root as usize] != UNSEEN {
             continue;
@@ -111,6 +115,7 @@ pub fn component(
                 stack.push(node);
                 budget.step(1)?;
             }
+
             let row = graph.row(node);
             if let Some(to) = row.get(*next).copied() {
                 *next += 1;
@@ -121,15 +126,20 @@ pub fn component(
                 }
                 continue;
             }
+
             path.pop();
             let reached = low[node as usize];
             if let Some((parent, ..)) = path.last() {
                 low[*parent as usize] = low[*parent as usize].min(reached);
             }
+
+            // A node that reaches no earlier one is the root of a component.
             if reached == number {
                 let start =
                     stack.iter().rposition(|other| *other == node).expect("a node is on the stack");
-                stack[start..].iter().for_each(|member| low[*member as usize] = DONE);
+                for member in &stack[start..] {
+                    low[*member as usize] = DONE;
+                }
                 let members = stack.split_off(start);
                 if members.len() > 1
                     && smallest.as_ref().is_none_or(|best| members.len() < best.len())

@@ -37,6 +37,7 @@ impl Reads {
     ) -> Result<Self, Exhausted> {
         let _held = budget.hold(8 * included.len() as u64)?;
         budget.step(included.len() as u64)?;
+
         let mut indexes: Vec<(u32, u32)> = vec![(NONE, NONE); included.len()];
         let mut all: Vec<(u32, Source)> = Vec::new();
         for (key, known) in included.versions.iter().enumerate() {
@@ -62,17 +63,23 @@ impl Reads {
                 }
             }
         }
+
         held.grow(16 * all.len() as u64)?;
         let sources = Rows::build(included.len(), held, |emit| {
-            all.iter().for_each(|(reader, source)| emit(*reader, *source));
+            for (reader, source) in &all {
+                emit(*reader, *source);
+            }
         })?;
         held.shrink(16 * all.len() as u64);
         drop(all);
+
         let writes = Rows::build(included.len(), held, |emit| {
             for (key, known) in included.versions.iter().enumerate() {
                 let writers =
                     known.chain.iter().chain(&known.loose).filter(|writer| included.has(writer.0));
-                writers.for_each(|writer| emit(writer.0, key as u32));
+                for writer in writers {
+                    emit(writer.0, key as u32);
+                }
             }
         })?;
         Ok(Reads { sources, writes })

@@ -100,6 +100,7 @@ impl Segments {
             included.versions.iter().map(|key| key.chain.len() + key.loose.len() + 1).sum();
         let _held = budget.hold(16 * included.len() as u64 + 8 * reads as u64)?;
         held.grow(8 * writes as u64 + 8 * included.versions.len() as u64)?;
+
         let mut versions = Vec::with_capacity(writes);
         let mut starts = vec![0];
         let mut keys = vec![0];
@@ -107,6 +108,7 @@ impl Segments {
         let mut ordered = Vec::new();
         let mut slots = Notes::new(included.len());
         let mut sources = Notes::new(included.len());
+
         for (number, known) in included.versions.iter().enumerate() {
             budget.step(1 + (known.reads.len() + known.chain.len() + known.loose.len()) as u64)?;
             let number = number as u32;
@@ -114,21 +116,26 @@ impl Segments {
             if let Err(contradiction) = key.link(number, &slots, &mut sources) {
                 return Ok(Err(contradiction));
             }
+
             key.lay_out(&mut versions, &mut starts);
             keys.push(starts.len() as u32 - 1);
             readings.extend(
                 key.reads.iter().map(|(reader, slot)| (key.placed[*slot as usize], *reader)),
             );
+
             let slot = |writer: TxnId| slots.get(number, writer.0);
             let pairs =
                 known_pairs(known).filter_map(|(earlier, later)| slot(earlier).zip(slot(later)));
             let pairs = pairs.filter(|(earlier, later)| key.next[*earlier as usize] != *later);
             ordered.extend(pairs.map(|(a, b)| (key.placed[a as usize], key.placed[b as usize])));
         }
+
         readings.sort_unstable();
         readings.dedup();
         let readers = Rows::build(versions.len(), held, |emit| {
-            readings.iter().for_each(|(index, reader)| emit(*index, *reader));
+            for (index, reader) in &readings {
+                emit(*index, *reader);
+            }
         })?;
         held.grow(8 * ordered.len() as u64)?;
         Ok(Ok(Segments { versions, starts, keys, readers, ordered }))
@@ -234,6 +241,7 @@ impl Key {
         slots: &Notes,
         sources: &mut Notes,
     ) -> Result<(), Contradiction> {
+        // A transaction must read only one version of the key.
         for (reader, slot) in &self.reads {
             match sources.get(number, *reader) {
                 Some(other) if other != *slot => {
@@ -250,6 +258,8 @@ impl Key {
                 _ => sources.set(number, *reader, *slot),
             }
         }
+
+        // Only one of the transactions that read a version can overwrite it directly.
         for at in 0..self.reads.len() {
             let (reader, source) = self.reads[at];
             let Some(slot) = slots.get(number, reader) else { continue };
@@ -258,6 +268,7 @@ impl Key {
                 self.join(source, slot);
                 continue;
             }
+
             let first = self.writers[next as usize];
             if sources.get(number, first) == Some(source) {
                 let source = self.writers[source as usize];

@@ -272,6 +272,7 @@ fn refuted(
     cycle: &[Link],
     describer: &Describer<'_>,
 ) -> Violation {
+    // The cycle has no reasons for its certain edges, so they are looked up.
     let mut certain: FxHashMap<(u32, u32), Why> = cycle
         .iter()
         .filter(|link| link.2.is_none())
@@ -282,6 +283,7 @@ fn refuted(
             *label = why;
         }
     });
+
     let links = cycle.iter().map(|(from, to, choice)| match choice {
         None => (*from, *to, certain[&(*from, *to)], None),
         Some(literal) => {
@@ -303,6 +305,7 @@ fn refuted(
         }
     });
     let steps = join(polygraph, &links.collect::<Vec<_>>());
+
     let all = choices.cycles_of(cycle);
     let nodes = all.iter().flat_map(|(from, to, _)| [*from, *to]);
     let participants: Vec<u32> = nodes.filter_map(|node| polygraph.txn(node)).collect();

@@ -98,6 +98,7 @@ pub fn read_committed(
     let mut spans = Spans::new(included.versions.len());
     let mut forced = Vec::new();
     let mut in_order: Vec<(u32, u32)> = Vec::new();
+
     for reader in included.members() {
         let before = forced.len();
         writers.reads(included, reader, &mut in_order);
@@ -105,6 +106,7 @@ pub fn read_committed(
         // count.
         let known = reads.sources.row(reader);
         in_order.retain(|read| known.iter().any(|source| (source.key, source.writer) == *read));
+
         // Key, position among the reads, and writer, sorted in this order.
         let mut sources: Vec<(u32, u32, u32)> = in_order
             .iter()
@@ -120,6 +122,7 @@ pub fn read_committed(
                 forced.push(Forced { earlier, later, reader, key });
             }
         }
+
         let mut seen: Vec<(u32, u32)> =
             in_order.iter().enumerate().map(|(at, (_, writer))| (*writer, at as u32)).collect();
         seen.sort_unstable();
@@ -131,11 +134,14 @@ pub fn read_committed(
                 let span = &sources[start..end];
                 let next = span.get(span.partition_point(|source| source.1 <= first));
                 let next = next.map(|source| source.2).filter(|later| *later != earlier);
-                forced.extend(next.map(|later| Forced { earlier, later, reader, key }));
+                if let Some(later) = next {
+                    forced.push(Forced { earlier, later, reader, key });
+                }
             })?;
         }
         count(&mut held, before, &forced)?;
     }
+
     let path = |forced: &Forced| vec![read_step(&reads, forced)];
     let rule = Rule { anomaly: "non-monotonic read", sessions: false, forced, path: &path };
     conclude(included, history, &rule, budget)

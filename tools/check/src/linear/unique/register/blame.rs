@@ -190,6 +190,7 @@ impl Register<'_> {
         let read = self.at(reader);
         let show = self.at(shown);
         let write = self.at(new_writer);
+
         let mut edges = vec![by_time(show, read)];
         let why = if old_writer == NONE {
             "it read the initial value, which the other replaced"
@@ -206,6 +207,7 @@ impl Register<'_> {
                 "the other read the value that it wrote",
             ));
         }
+
         let (anomaly, reason) = if shown == new_writer {
             (
                 "stale read",
@@ -217,6 +219,7 @@ impl Register<'_> {
                 "It read the older of two values although another read had already given the newer one.",
             )
         };
+
         // The operations that prove which value is older. The initial value needs none.
         let older = if old_writer == NONE { [NONE; 3] } else { [old_writer, old_first, new_last] };
         let events = [reader, new_writer, shown].into_iter().chain(older);
