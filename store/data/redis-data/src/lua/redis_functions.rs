@@ -201,7 +201,8 @@ fn sha1hex(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     }
     // Redis treats a value that is no text as an empty one.
     let digest = Sha1::digest(arguments.text(lua, 1).unwrap_or_default());
-    one(Value::String(lua.create_string(format!("{digest:x}"))?))
+    let digits: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    one(Value::String(lua.create_string(digits)?))
 }
 
 /// The functions that create replies return this error, and do not raise it.
