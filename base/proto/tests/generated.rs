@@ -39,7 +39,7 @@ fn checksum(own: &Path) -> String {
     for file in files.iter().filter(|file| !file.ends_with(CHECKSUM)) {
         hasher.update(fs::read(file).expect("a readable file"));
     }
-    format!("{:x}\n", hasher.finalize())
+    hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n"
 }
 
 fn add_files(dir: &Path, files: &mut Vec<PathBuf>) {

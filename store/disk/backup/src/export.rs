@@ -20,7 +20,7 @@ use quorate_table::TableError;
 use quorate_types::Revision;
 use sha2::{Digest, Sha256};
 use std::fs::File;
-use std::io::{self, BufWriter, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Seek, SeekFrom, Write};
 use std::path::Path;
 
 const BUFFER_LEN_BYTES: usize = 1 << 20;
@@ -93,9 +93,14 @@ impl Export<'_> {
     /// Writes an empty file, and appends the checksum that a saved one ends with.
     pub fn save(&self, mut file: &File) -> Result<(), ExportError> {
         self.write(|_| BufWriter::with_capacity(BUFFER_LEN_BYTES, file))?;
-        let mut sum = Sha256::new();
+
         file.rewind()?;
-        io::copy(&mut file, &mut sum)?;
+        let mut sum = Sha256::new();
+        let mut reader = BufReader::with_capacity(BUFFER_LEN_BYTES, file);
+        while !reader.fill_buf()?.is_empty() {
+            sum.update(reader.buffer());
+            reader.consume(reader.buffer().len());
+        }
         Ok(file.write_all(&sum.finalize())?)
     }
 
