@@ -4,6 +4,7 @@
 //! The claims are etcd's: `username`, `revision` (of users and roles; once these have changed, the
 //! client must log in again) and `exp`.
 
+use super::jwt_crypto;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
@@ -48,6 +49,8 @@ pub(crate) struct JwtTokens {
 
 impl JwtTokens {
     pub(super) fn new(keys: JwtKeys) -> Self {
+        jwt_crypto::install();
+
         let mut validation = Validation::new(keys.algorithm);
         validation.leeway = 0;
         validation.validate_aud = false;

@@ -1,6 +1,7 @@
 //! Access control: who a client is, which right each method needs, and tokens.
 
 mod jwt;
+mod jwt_crypto;
 mod options;
 mod principal;
 pub(crate) mod rights;

@@ -135,7 +135,9 @@ fn jwt<'a>(options: impl Iterator<Item = &'a str>) -> Result<JwtKeys, AuthOption
     };
     let verifying = match (public, private) {
         // The same secret signs and verifies.
-        (_, Some(file)) if is_shared(algorithm) => DecodingKey::from_secret(&read(file)?),
+        (_, Some(file)) if is_shared(algorithm) => {
+            DecodingKey::from_secret(&read(file)?).map_err(wrong(file))?
+        }
         (Some(file), _) => verifying_key(algorithm, &read(file)?).map_err(wrong(file))?,
         _ => return Err(AuthOptionsError::NoKey),
     };
@@ -153,7 +155,7 @@ fn is_shared(algorithm: Algorithm) -> bool {
 
 fn signing_key(algorithm: Algorithm, pem: &[u8]) -> jsonwebtoken::errors::Result<EncodingKey> {
     match algorithm {
-        Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => Ok(EncodingKey::from_secret(pem)),
+        Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => EncodingKey::from_secret(pem),
         Algorithm::ES256 | Algorithm::ES384 => EncodingKey::from_ec_pem(pem),
         Algorithm::EdDSA => EncodingKey::from_ed_pem(pem),
         _ => EncodingKey::from_rsa_pem(pem),
@@ -162,7 +164,7 @@ fn signing_key(algorithm: Algorithm, pem: &[u8]) -> jsonwebtoken::errors::Result
 
 fn verifying_key(algorithm: Algorithm, pem: &[u8]) -> jsonwebtoken::errors::Result<DecodingKey> {
     match algorithm {
-        Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => Ok(DecodingKey::from_secret(pem)),
+        Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => DecodingKey::from_secret(pem),
         Algorithm::ES256 | Algorithm::ES384 => DecodingKey::from_ec_pem(pem),
         Algorithm::EdDSA => DecodingKey::from_ed_pem(pem),
         _ => DecodingKey::from_rsa_pem(pem),
