@@ -559,7 +559,7 @@ async fn wait_for_leader(nodes: &[Handle]) -> Result<String, Failure> {
     let mut leader = None;
     for node in nodes {
         let keyspace = node.keyspace(DEFAULT_KEYSPACE).expect("the default keyspace always exists");
-        let mut status = keyspace.status();
+        let mut status = keyspace.first_shard().status();
         let known = status.wait_for(|status| status.leader.is_some());
         match tokio::time::timeout_at(deadline, known).await {
             Ok(Ok(status)) => leader = status.leader,

@@ -315,7 +315,7 @@ impl Served {
     /// Starts its tasks. They end when it is dropped.
     fn new(keyspace: Keyspace, timing: Timing) -> Self {
         let leadership = Arc::new(Leadership::new());
-        let status = keyspace.status();
+        let status = keyspace.first_shard().status();
         let (renewals, gathering) = Renewals::new(keyspace.clone());
         tokio::spawn(gathering);
         let following = leadership.clone();

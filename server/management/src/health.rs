@@ -2,7 +2,7 @@
 
 use http::request::Parts;
 use http::{StatusCode, Uri};
-use quorate_driver::{Freshness, Keyspace, RequestOptions};
+use quorate_driver::{Freshness, Keyspace, RequestOptions, ShardHandle};
 use quorate_front_end::error;
 use quorate_front_end::etcd::alarm;
 use quorate_front_end::gate::Caller;
@@ -121,7 +121,7 @@ async fn read(server: &Server, freshness: Freshness) -> Result<(), Status> {
 /// keyspaces.
 fn has_dead_shards(server: &Server) -> bool {
     let has_begun = |keyspace: Keyspace| {
-        let has_applied = |shard: Keyspace| shard.status().borrow().applied > LogIndex(0);
+        let has_applied = |shard: &ShardHandle| shard.status().borrow().applied > LogIndex(0);
         keyspace.data() == Data::Redis && keyspace.shards().any(has_applied)
     };
     server.options.monitor.has_finding(|finding| {

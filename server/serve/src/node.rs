@@ -408,7 +408,7 @@ fn open_ports(
     let cluster = node.cluster_id();
     let line =
         format!("ready: node {name} ({id}) of cluster {cluster} serves clients on {addresses}");
-    let status = default.status();
+    let status = default.first_shard().status();
     let enabling = initial_root.map(|root| root.enable_access_control(default));
     let node = node.clone();
     let opening = async move {

@@ -47,7 +47,8 @@ impl Cluster {
     pub(super) async fn leader(&self) -> usize {
         let mut leader = None;
         for (node, _) in &self.nodes {
-            let mut status = node.handle().keyspace(DEFAULT_KEYSPACE).unwrap().status();
+            let mut status =
+                node.handle().keyspace(DEFAULT_KEYSPACE).unwrap().first_shard().status();
             leader = status.wait_for(|status| status.leader.is_some()).await.unwrap().leader;
         }
         self.nodes.iter().position(|(node, _)| Some(node.handle().node_id()) == leader).unwrap()
@@ -208,13 +209,15 @@ async fn a_new_member_gets_its_keyspaces_from_the_catalog() {
     });
     let node = node.unwrap();
     let front = serve_node(node.handle().clone()).await;
-    let mut status = cluster.nodes[0].0.handle().keyspace(DEFAULT_KEYSPACE).unwrap().status();
+    let mut status =
+        cluster.nodes[0].0.handle().keyspace(DEFAULT_KEYSPACE).unwrap().first_shard().status();
     status.wait_for(|status| status.members.is_voter(new.id)).await.unwrap();
     drop(status);
 
     let remove = |id: NodeId| pb::MemberRemoveRequest { id: id.0, ..Default::default() };
     let old = cluster.nodes[2].0.handle().node_id();
-    let mut status = node.handle().find_keyspace("catalogue").await.unwrap().unwrap().status();
+    let mut status =
+        node.handle().find_keyspace("catalogue").await.unwrap().unwrap().first_shard().status();
     status
         .wait_for(|status| status.members.is_voter(new.id) && !status.members.is_joint())
         .await

@@ -31,7 +31,7 @@ async fn start(options: ServerOptions) -> (Quorate, Front) {
     let node = Quorate::in_memory().unwrap();
     let front = serve_with(node.handle().clone(), options).await;
     for keyspace in node.handle().keyspaces() {
-        keyspace.status().wait_for(|status| status.leader.is_some()).await.unwrap();
+        keyspace.first_shard().status().wait_for(|status| status.leader.is_some()).await.unwrap();
     }
     (node, front)
 }

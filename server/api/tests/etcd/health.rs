@@ -112,7 +112,7 @@ async fn a_node_that_waits_for_access_control_shows_only_its_status_and_only_to_
     let handle = cluster.handles().remove(0);
     let default = handle.keyspace("default").unwrap();
     let root = InitialRoot::new("first", 4).unwrap();
-    default.status().wait_for(|status| status.leader.is_none()).await.unwrap();
+    default.first_shard().status().wait_for(|status| status.leader.is_none()).await.unwrap();
     let front = serve_with(
         handle,
         ServerOptions { barrier: Some(root.barrier()), ..ServerOptions::default() },

@@ -95,7 +95,7 @@ impl Fixture {
         let node = Quorate::open_with(None, declarations).unwrap();
         let front = serve_node(node.handle().clone()).await;
         for keyspace in node.handle().keyspaces().filter(|keyspace| keyspace.level().has_leader()) {
-            let mut status = keyspace.status();
+            let mut status = keyspace.first_shard().status();
             status.wait_for(|status| status.leader.is_some()).await.unwrap();
         }
         Fixture { node, front }

@@ -121,7 +121,7 @@ async fn kept_up(maintenance: MaintenanceOptions) -> (Running, Front) {
         ..NodeConfig::default()
     });
     let node = node.unwrap();
-    let mut status = node.handle().keyspace(DEFAULT_KEYSPACE).unwrap().status();
+    let mut status = node.handle().keyspace(DEFAULT_KEYSPACE).unwrap().first_shard().status();
     status.wait_for(|status| status.leader.is_some()).await.unwrap();
     let front = serve_node(node.handle().clone()).await;
     (node, front)

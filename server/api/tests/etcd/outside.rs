@@ -193,7 +193,7 @@ async fn a_keyspace_that_others_do_not_know_yet_leaves_a_node_ready() {
     let nodes =
         [node("a", "[[keyspace]]\nname = \"new\"\nlevel = \"linearizable\"\n"), node("b", "")];
     for node in &nodes {
-        let mut status = node.handle().keyspace(DEFAULT_KEYSPACE).unwrap().status();
+        let mut status = node.handle().keyspace(DEFAULT_KEYSPACE).unwrap().first_shard().status();
         status.wait_for(|status| status.leader.is_some()).await.unwrap();
     }
     let front = serve_node(nodes[0].handle().clone()).await;

@@ -219,7 +219,7 @@ async fn wait_for_bootstrap(call: &Rpc) {
 /// Waits until the group's configuration is as `wanted`, as far as this node knows. It gives up
 /// after a while, because the change itself is done.
 async fn settle(call: &Rpc, wanted: impl Fn(&Configuration) -> bool) {
-    let mut status = call.served.keyspace.status();
+    let mut status = call.served.keyspace.first_shard().status();
     let settled = status.wait_for(|status| wanted(&status.members));
     let _ = tokio::time::timeout(timeout(call, SETTLE_TIMEOUT), settled).await;
 }

@@ -72,8 +72,12 @@ pub(super) async fn move_leader(
     let mut response = pb::MoveLeaderResponse::default();
     if to != me {
         call.audit_start();
-        call.served.keyspace.transfer_leadership(to).map_err(|failure| call.failed(failure))?;
-        let mut status = call.served.keyspace.status();
+        call.served
+            .keyspace
+            .first_shard()
+            .transfer_leadership(to)
+            .map_err(|failure| call.failed(failure))?;
+        let mut status = call.served.keyspace.first_shard().status();
         let moved = status.wait_for(|status| status.leader == Some(to));
         let moved = tokio::time::timeout(call.timeout(), moved).await;
         moved.map_err(|_| call.failed(RequestFailure::TimedOut))?.map_err(|_| error::stopped())?;

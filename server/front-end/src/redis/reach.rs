@@ -1,7 +1,7 @@
 //! Which leaders and members this node reaches. Clients should leave a node that is cut off from
 //! them.
 
-use quorate_driver::{Handle, Keyspace, MemberState};
+use quorate_driver::{Handle, Keyspace, MemberState, ShardHandle};
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Level};
 use quorate_types::NodeId;
 use std::collections::BTreeSet;
@@ -52,8 +52,9 @@ fn lost_quorums(members: usize, responding: usize, replicas: usize, writes: usiz
 }
 
 fn lost_leaders(keyspace: &Keyspace, responding: &BTreeSet<NodeId>) -> Lost {
-    let is_reached =
-        |shard: Keyspace| shard.status().borrow().leader.is_some_and(|id| responding.contains(&id));
+    let is_reached = |shard: &ShardHandle| {
+        shard.status().borrow().leader.is_some_and(|id| responding.contains(&id))
+    };
     match (keyspace.shards().any(is_reached), keyspace.shards().all(is_reached)) {
         (false, _) => Lost::All,
         (true, false) => Lost::Some,

@@ -1,7 +1,7 @@
 //! The status of a keyspace and its shards on this node.
 
 use super::names::Names;
-use quorate_driver::{AutoCompaction, Handle, Keyspace, RedisShard};
+use quorate_driver::{AutoCompaction, Handle, Keyspace, ShardHandle};
 use quorate_health::status::{
     CatchUp, DeletedReplica, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus,
     RecentCommand, ReplicaDamage, ReplicaStatus, ShardStatus, SplitStatus,
@@ -19,9 +19,9 @@ pub(super) fn status(
     names: &Names,
 ) -> KeyspaceStatus {
     let declaration = &*keyspace.declaration();
-    let of_shard = |shard: Keyspace| match keyspace.level().has_leader() {
-        true => with_leader(&shard, handle.node_id(), list, names),
-        false => without_leader(&shard, handle.node_id(), list, names),
+    let of_shard = |shard: &ShardHandle| match keyspace.level().has_leader() {
+        true => with_leader(keyspace, shard, handle.node_id(), list, names),
+        false => without_leader(keyspace, shard, handle.node_id(), list, names),
     };
     let shards: Vec<ShardStatus> = keyspace.shards().map(of_shard).collect();
     let replicas = || shards.iter().filter_map(|shard| shard.replica.as_ref());
@@ -90,12 +90,12 @@ fn history(handle: &Handle, keyspace: &Keyspace) -> HistoryStatus {
 }
 
 /// The size of the data of a shard.
-fn data(shard: &Keyspace) -> ReplicaStatus {
-    let view = shard.local_view();
-    let RedisShard { keys, status, .. } = shard.redis_shard();
-    let (keys, len_bytes) = match shard.data() {
+fn data(keyspace: &Keyspace, shard: &ShardHandle) -> ReplicaStatus {
+    let view = keyspace.local_view();
+    let status = shard.redis_status();
+    let (keys, len_bytes) = match keyspace.data() {
         Data::Keys => (view.key_count(), view.live_len_bytes()),
-        Data::Redis => (keys, status.memory_bytes),
+        Data::Redis => (shard.redis_key_count(), status.memory_bytes),
     };
     let can_evict = status.cache.is_some_and(|cache| cache.can_evict);
     ReplicaStatus {
@@ -108,12 +108,18 @@ fn data(shard: &Keyspace) -> ReplicaStatus {
             unix_s: last.at_ms.unsigned_abs() / 1000,
         }),
         has_diverged: shard.diverged().is_some(),
-        damage: damage(shard),
+        damage: damage(keyspace, shard),
         ..Default::default()
     }
 }
 
-fn with_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &Names) -> ShardStatus {
+fn with_leader(
+    keyspace: &Keyspace,
+    shard: &ShardHandle,
+    me: NodeId,
+    list: &ClusterMetadata,
+    names: &Names,
+) -> ShardStatus {
     let status = shard.status().borrow().clone();
     let target = list.configuration(status.group);
     let is_kept = status.members.contains(me);
@@ -141,15 +147,15 @@ fn with_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &Nam
         role: status.role.map(|role| format!("{role:?}").to_lowercase()).unwrap_or_default(),
         term: status.term.0,
         commit_index: status.commit.0,
-        applied_index: status.applied.max(shard.local_view().applied().0).0,
+        applied_index: status.applied.max(keyspace.local_view().applied().0).0,
         verified_index: status.agreed.0,
         pending_requests: status.pending_requests as u64,
         followers: status.followers.iter().map(follower).collect(),
-        ..data(shard)
+        ..data(keyspace, shard)
     };
 
     ShardStatus {
-        number: status.group.0 - shard.id().0,
+        number: status.group.0 - keyspace.id().0,
         leader: status.leader.map(|id| names.of(id)),
         voters: names.all(members.voters().iter().copied()),
         outgoing_voters: names.all(members.outgoing().iter().copied()),
@@ -162,7 +168,8 @@ fn with_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &Nam
 }
 
 fn without_leader(
-    shard: &Keyspace,
+    keyspace: &Keyspace,
+    shard: &ShardHandle,
     me: NodeId,
     list: &ClusterMetadata,
     names: &Names,
@@ -183,10 +190,8 @@ fn without_leader(
         None => (names.all(status.members.members()), Vec::new(), Vec::new()),
     };
 
-    let kept = shard
-        .redis_shard()
-        .replica
-        .filter(|replica| replica.shards > 0 && status.members.contains(me));
+    let kept =
+        shard.replica_status().filter(|replica| replica.shards > 0 && status.members.contains(me));
     let replica = kept.map(|replica| {
         // There is no log, so the number of updates is reported as both indexes.
         let updates = replica.version.iter().map(|(_, count)| count).sum();
@@ -199,12 +204,12 @@ fn without_leader(
             applied_index: updates,
             pending_requests: replica.pending_requests as u64,
             catching_up: (!replica.has_data || received_bytes > 0).then_some(catching_up),
-            ..data(shard)
+            ..data(keyspace, shard)
         }
     });
 
     ShardStatus {
-        number: status.group.0 - shard.id().0,
+        number: status.group.0 - keyspace.id().0,
         voters,
         learners,
         moving_to,
@@ -213,12 +218,12 @@ fn without_leader(
     }
 }
 
-fn damage(shard: &Keyspace) -> Option<ReplicaDamage> {
+fn damage(keyspace: &Keyspace, shard: &ShardHandle) -> Option<ReplicaDamage> {
     let damage = shard.status().borrow().damage;
     match damage {
         Some(Damage::Tables) => Some(ReplicaDamage::Tables),
         Some(Damage::Entries) => Some(ReplicaDamage::Entries),
         Some(Damage::LastBatch) => Some(ReplicaDamage::LastBatch),
-        None => shard.has_damaged_file().then_some(ReplicaDamage::File),
+        None => keyspace.has_damaged_file().then_some(ReplicaDamage::File),
     }
 }

@@ -124,7 +124,7 @@ async fn count(node: &Running, keyspace: &str) -> i64 {
 async fn settled(node: &Running, voters: &[NodeId]) {
     crate::served(node, "second");
     for keyspace in node.handle().keyspaces() {
-        let mut status = keyspace.status();
+        let mut status = keyspace.first_shard().status();
         let wanted = |status: &quorate_node::ShardStatus| {
             let members = &status.members;
             !members.is_joint() && members.learners().is_empty() && members.voters() == voters
@@ -270,10 +270,10 @@ async fn a_restarted_member_follows_a_leader_that_joined_in_the_meantime() {
         settled(&n1, &voters).await;
     }
     for keyspace in n1.handle().keyspaces().filter(|keyspace| keyspace.level().has_leader()) {
-        let mut status = keyspace.status();
+        let mut status = keyspace.first_shard().status();
         let leads = async {
             while status.borrow_and_update().leader != Some(NodeId(44)) {
-                keyspace.transfer_leadership(NodeId(44)).expect("it runs");
+                keyspace.first_shard().transfer_leadership(NodeId(44)).expect("it runs");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };

@@ -131,7 +131,7 @@ fn default_of(node: &Running) -> Keyspace {
 
 /// The leader known to `node`, once it satisfies `may`.
 async fn leader(node: &Running, may: impl Fn(NodeId) -> bool) -> NodeId {
-    let mut status = default_of(node).status();
+    let mut status = default_of(node).first_shard().status();
     let known = status.wait_for(|status| status.leader.is_some_and(&may));
     let status = tokio::time::timeout(TIMEOUT, known).await.expect("in time");
     status.expect("it runs").leader.expect("just seen")

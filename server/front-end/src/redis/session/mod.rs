@@ -17,7 +17,7 @@ use crate::observe::audit;
 use crate::passwords::{Claim, PASSWORD_TIMEOUT};
 use quorate_driver::{
     AuditEvent, AuditKind, ConnectionPermits, Keyspace, RedisOptions, ReplyBudget, RequestFailure,
-    RoutedResponse, audit_name,
+    RoutedResponse, ShardHandle, audit_name,
 };
 use quorate_kv::{Need, User};
 use quorate_node::RefusalCause;
@@ -742,13 +742,13 @@ impl Session for RedisSession {
     fn leader_elsewhere(&self, database: u16, key: &Bytes, is_read: bool) -> Option<Address> {
         let is_current = self.databases.generation == self.store.handle.generation();
         let newest = (!is_current).then(|| self.store.databases(&self.databases.homes));
-        let keyspace = newest.as_ref().unwrap_or(&self.databases).get(database)?.route(key);
+        let keyspace = newest.as_ref().unwrap_or(&self.databases).get(database)?;
         let may_be_stale = keyspace.level() != Level::Linearizable || self.max_staleness.is_some();
         if is_read && may_be_stale {
             return None;
         }
-        let leader = keyspace.status().borrow().leader;
-        let Some(leader) = leader else { return self.store.address_beyond_minority(&keyspace) };
+        let leader = keyspace.shard_of(key).status().borrow().leader;
+        let Some(leader) = leader else { return self.store.address_beyond_minority(keyspace) };
         (leader != self.store.handle.node_id()).then(|| self.store.address(leader)).flatten()
     }
 
@@ -908,7 +908,7 @@ fn explain(
     may_be_ahead: bool,
 ) -> CommandFailure {
     let max_staleness = requested.or(keyspace.max_staleness().filter(|_| is_read));
-    let lacks_leader = |shard: Keyspace| shard.status().borrow().leader.is_none();
+    let lacks_leader = |shard: &ShardHandle| shard.status().borrow().leader.is_none();
     let has_no_leader = || keyspace.level().has_leader() && keyspace.shards().any(lacks_leader);
     match (failure, max_staleness) {
         (

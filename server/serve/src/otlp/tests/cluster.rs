@@ -46,7 +46,8 @@ fn start_members(sender: &SpanSender) -> Vec<Running> {
 async fn roles(nodes: &[Running]) -> (String, usize) {
     let mut leader = None;
     for node in nodes {
-        let mut status = node.handle().keyspace(DEFAULT_KEYSPACE).expect("always there").status();
+        let mut status =
+            node.handle().keyspace(DEFAULT_KEYSPACE).expect("always there").first_shard().status();
         let known = status.wait_for(|status| status.leader.is_some());
         leader = tokio::time::timeout(TIMEOUT, known).await.expect("in time").expect("runs").leader;
     }

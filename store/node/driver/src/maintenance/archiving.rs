@@ -10,6 +10,7 @@ use crate::requests::keyspace::{Keyspace, RequestOptions};
 use crate::runtime::handle::Handle;
 use crate::runtime::inbox::Event;
 use crate::runtime::notifications_file::saved_notifications;
+use crate::runtime::shard_handle::ShardHandle;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -25,6 +26,7 @@ use quorate_storage::WalReader;
 use quorate_types::{GroupId, Lock, LogIndex, RequestFailure, Revision, Rng, Term};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -201,12 +203,12 @@ impl Session<'_> {
     }
 
     /// The shards that this node backs up, with its terms.
-    fn led(&self) -> Vec<(Keyspace, Term)> {
-        let term = |shard: &Keyspace| {
-            let status = shard.shard().group.status.borrow();
+    fn led(&self) -> Vec<LedShard> {
+        let term = |shard: &ShardHandle| {
+            let status = shard.group.status.borrow();
             (status.is_leader() && shard.diverged().is_none()).then_some(status.term)
         };
-        let default = term(&self.node.default_keyspace());
+        let default = term(self.node.default_keyspace().first_shard());
         let mut led = Vec::new();
         // A keyspace that a job still fills gets its first snapshot when it begins to serve.
         let is_complete = |keyspace: &Keyspace| {
@@ -214,13 +216,19 @@ impl Session<'_> {
         };
         for keyspace in self.node.hosted_keyspaces().filter(is_complete) {
             if keyspace.has_leader() {
-                led.extend(
-                    keyspace
-                        .opened_shards()
-                        .filter_map(|shard| term(&shard).map(|term| (shard, term))),
-                );
-            } else if !keyspace.is_retired() {
-                led.extend(default.map(|term| (keyspace, term)));
+                for shard in keyspace.opened_shards() {
+                    if let Some(term) = term(shard) {
+                        led.push(LedShard {
+                            keyspace: keyspace.clone(),
+                            shard: shard.clone(),
+                            term,
+                        });
+                    }
+                }
+            } else if !keyspace.is_retired()
+                && let Some(term) = default
+            {
+                led.push(LedShard { shard: keyspace.hosted.shards[0].clone(), keyspace, term });
             }
         }
         led
@@ -238,8 +246,7 @@ impl Session<'_> {
         if let Some(is_cut_off) = is_cut_off {
             self.node.mark_cut_off(is_cut_off).await;
         }
-        let is_new =
-            |(shard, term): &(Keyspace, Term)| before.get(&shard.shard().group.id) != Some(term);
+        let is_new = |led: &LedShard| before.get(&led.shard.group.id) != Some(&led.term);
         while Instant::now() < due_at && !self.led().iter().any(is_new) {
             sleep_until(due_at.min(Instant::now() + POLL_INTERVAL)).await;
             self.node.backup_settings().filter(|now| *now == self.settings)?;
@@ -248,26 +255,32 @@ impl Session<'_> {
         let led = self.led();
         self.node.set_archived(None, Some(LogIndex(0)));
         self.reader.borrow_mut().keep_last_index();
-        let confirmed = join_all(led.iter().map(|(shard, term)| self.confirm(shard, *term))).await;
+        let confirmed = join_all(led.iter().map(|led| self.confirm(led))).await;
         self.node.backup_settings().filter(|now| *now == self.settings)?;
         let round = Round {
             policy: self.settings.policy(),
             elapsed_ms: (began_at - self.round_at.replace(began_at)).as_millis() as i64,
             members: self.node.default_keyspace().local_view().members().clone(),
-            led: led.iter().map(|(shard, term)| (shard.shard().group.id, *term)).collect(),
+            led: led.iter().map(|led| (led.shard.group.id, led.term)).collect(),
             confirmed: confirmed.into_iter().flatten().collect(),
         };
         Some((began_at, led.iter().any(is_new), round))
     }
 
-    async fn confirm(&self, shard: &Keyspace, term: Term) -> Option<Confirmed> {
-        let group = &shard.shard().group;
+    async fn confirm(&self, led: &LedShard) -> Option<Confirmed> {
+        let LedShard { keyspace, shard, term } = led;
+        let group = &shard.group;
         let began_ms = self.node.unix_ms();
-        let leader = if shard.has_leader() { shard.clone() } else { self.node.default_keyspace() };
+        let default = self.node.default_keyspace();
+        let (leading, leader) = if keyspace.has_leader() {
+            (keyspace, &**shard)
+        } else {
+            (&default, default.first_shard())
+        };
         let options =
             RequestOptions { timeout: Some(CONFIRM_TIMEOUT), ..RequestOptions::default() };
-        leader.confirm(Duration::ZERO, options).await.ok()?;
-        let state = shard.has_leader().then(|| match shard.data() {
+        leading.confirm(leader, Duration::ZERO, options).await.ok()?;
+        let state = keyspace.has_leader().then(|| match keyspace.data() {
             Data::Keys => ShardState::of_view(&group.view()),
             Data::Redis => {
                 let stored = group.stored();
@@ -275,14 +288,14 @@ impl Session<'_> {
                 ShardState { applied, hash, stored, revision: Revision(0) }
             }
         });
-        let keyspace = shard.declaration();
+        let keyspace = keyspace.declaration();
         let ended_ms = self.node.unix_ms();
         // A purge empties the shared state of a shard.
         let has_data = state.as_ref().is_none_or(|state| state.applied > LogIndex(0));
-        let leads = leader.status().borrow().term == term;
+        let leads = leader.status().borrow().term == *term;
         (leads && has_data).then_some(Confirmed {
             group: group.id,
-            term,
+            term: *term,
             keyspace,
             began_ms,
             ended_ms,
@@ -391,8 +404,10 @@ impl Session<'_> {
             fork: archiver.fork().map(str::to_owned),
             ..BackupProgress::default()
         };
-        for (shard, _) in self.led().into_iter().filter(|(shard, _)| !shard.is_retired()) {
-            let group = shard.shard().group.id;
+        for LedShard { keyspace, shard, .. } in
+            self.led().into_iter().filter(|led| !led.keyspace.is_retired())
+        {
+            let group = shard.group.id;
             let since_ms =
                 *led_since_ms.entry(group).or_insert(before.get(&group).copied().unwrap_or(now_ms));
             let windows =
@@ -400,11 +415,11 @@ impl Session<'_> {
             progress.archived.extend((!windows.is_empty()).then_some(group));
             // A large snapshot may take as long as the interval.
             let pause_ms =
-                if shard.has_leader() { 0 } else { 2 * self.settings.policy().interval_ms };
+                if keyspace.has_leader() { 0 } else { 2 * self.settings.policy().interval_ms };
             let due_ms =
                 windows.last().map_or(since_ms, |last| since_ms.max(last.until_ms + pause_ms));
             let first = || KeyspaceProgress { shards: 0, windows: windows.clone(), due_ms };
-            let all = progress.keyspaces.entry(shard.name().to_owned()).or_insert_with(first);
+            let all = progress.keyspaces.entry(keyspace.name().to_owned()).or_insert_with(first);
             if all.shards > 0 {
                 all.windows =
                     Window::common([windows, std::mem::take(&mut all.windows)].into_iter());
@@ -420,6 +435,14 @@ impl Session<'_> {
             _ => {}
         }
     }
+}
+
+/// A shard that this node backs up. Shard 0 represents all shards of a keyspace without a leader.
+struct LedShard {
+    keyspace: Keyspace,
+    shard: Arc<ShardHandle>,
+    /// The term in which this node leads the shard or, if that has no leader, the default keyspace.
+    term: Term,
 }
 
 /// Reads all rows of a keyspace, as fast as they are taken.

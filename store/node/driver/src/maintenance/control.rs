@@ -2,6 +2,7 @@
 
 use crate::requests::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::runtime::handle::Handle;
+use crate::runtime::shard_handle::ShardHandle;
 use quorate_control::{
     Cluster, Controller, Effect, Input, Liveness, Notice, Options, Outcome, Report, Work,
 };
@@ -33,7 +34,7 @@ impl Handle {
             let shard = registry.shards.get(&group);
             shard.map(|shard| shard.group.status.borrow().members.clone()).unwrap_or_default()
         };
-        let leads = self.default_keyspace().shard().group.status.borrow().is_leader();
+        let leads = self.default_keyspace().first_shard().group.status.borrow().is_leader();
         let in_force = *self.inner.in_force.borrow();
         decide(&mut Cluster {
             me: self.inner.me,
@@ -56,7 +57,7 @@ impl Handle {
         let metadata = self.metadata();
         !metadata.has_joined(
             self.inner.me,
-            &self.default_keyspace().shard().group.status.borrow().members,
+            &self.default_keyspace().first_shard().group.status.borrow().members,
         )
     }
 
@@ -75,15 +76,14 @@ impl Handle {
         self.inner.shared.withheld.hold().clone()
     }
 
-    /// The keyspace with this shard, even if it serves no clients.
-    fn for_job(&self, shard: GroupId) -> Result<Keyspace, RequestFailure> {
+    /// The shard with this id and its keyspace, which takes requests even if it serves no clients.
+    fn for_job(&self, shard: GroupId) -> Result<(Keyspace, Arc<ShardHandle>), RequestFailure> {
         let registry = self.inner.registry.load();
         let shard = registry.shards.get(&shard).ok_or(RequestFailure::NoKeyspace)?;
         let keyspace = self
             .hosted_keyspace(shard.group.declaration.load().id)
             .ok_or(RequestFailure::NoKeyspace)?;
-        let number = (shard.group.id.0 - keyspace.id().0) as usize;
-        Ok(Keyspace { number, is_for_job: true, ..keyspace })
+        Ok((Keyspace { is_for_job: true, ..keyspace }, shard.clone()))
     }
 
     pub(crate) async fn work(&self, work: Work) -> Result<Outcome, RequestFailure> {
@@ -103,16 +103,18 @@ impl Handle {
                 Outcome::Survey(reports.collect())
             }
             Work::Transfer { shard, request, quorum } => {
-                Outcome::Transfer(self.for_job(shard)?.transfer(request, quorum).await?)
+                let (keyspace, shard) = self.for_job(shard)?;
+                Outcome::Transfer(keyspace.transfer(&shard, request, quorum).await?)
             }
             Work::View { keyspace } => {
-                let keyspace = self.for_job(keyspace)?;
+                let (keyspace, _) = self.for_job(keyspace)?;
                 Outcome::View(
                     keyspace.view(Freshness::Linearizable, RequestOptions::default()).await?,
                 )
             }
             Work::Write { keyspace, command } => {
-                Outcome::Written(write(&self.for_job(keyspace)?, *command).await?)
+                let (keyspace, _) = self.for_job(keyspace)?;
+                Outcome::Written(write(&keyspace, *command).await?)
             }
         })
     }
@@ -224,9 +226,9 @@ fn observe(node: &Handle) -> Vec<Observation> {
         node.hosted_keyspaces().filter(|keyspace| keyspace.declaration().splits_by_itself())
     {
         for shard in keyspace.shards() {
-            let group = &shard.shard().group;
+            let group = &shard.group;
             let load = group.activity.load.take();
-            let data = shard.redis_shard().status;
+            let data = shard.redis_status();
             led.extend(Observation::of(&group.status.borrow(), &data, load, &metadata));
         }
     }

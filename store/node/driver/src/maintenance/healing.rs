@@ -63,8 +63,9 @@ impl Handle {
             return matches!(failure, Some(NodeFailure::Restart { .. }));
         };
         let is_alone = self.members().len() == 1;
-        let failed =
-            self.hosted_keyspaces().filter(|keyspace| *keyspace.shard().group.name() == *name);
+        let failed = self
+            .hosted_keyspaces()
+            .filter(|keyspace| *keyspace.first_shard().group.name() == *name);
         // The only member cannot start without its default keyspace.
         let mut ids =
             failed.map(|keyspace| keyspace.id()).filter(|id| *id != DEFAULT_GROUP || !is_alone);
@@ -257,7 +258,7 @@ async fn gives_up_tables(node: &Handle, request: &mut Option<u64>) -> bool {
 async fn secure_auth(node: &Handle, secured: &mut (bool, u64)) {
     let current = auth_state(node);
     if current != *secured {
-        let tables = node.default_keyspace().shard().group.persist_handle();
+        let tables = node.default_keyspace().first_shard().group.persist_handle();
         if matches!(spawn_blocking(move || tables.persist()).await, Ok(Ok(_))) {
             *secured = current;
         }

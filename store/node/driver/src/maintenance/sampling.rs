@@ -61,15 +61,15 @@ impl Keyspace {
 
     /// How stale a read of this node's own data can be, if that is known.
     fn staleness(&self) -> Option<Duration> {
-        if self.data() == Data::Redis || self.shard().group.status.borrow().is_leader() {
+        if self.data() == Data::Redis || self.first_shard().group.status.borrow().is_leader() {
             return self.redis_staleness();
         }
-        let complete_until = self.shard().group.staleness().complete_until()?;
+        let complete_until = self.first_shard().group.staleness().complete_until()?;
         Some(self.node.clock.now().since(complete_until))
     }
 
     fn availability(&self, staleness: Option<Duration>) -> Availability {
-        if self.check_serving().is_err() {
+        if self.check_serving(self.first_shard()).is_err() {
             return Availability::Nothing;
         }
         if let Some(replica) = self.replica_status() {

@@ -83,7 +83,7 @@ impl Scrubber {
         let tables = self
             .node
             .hosted_keyspaces()
-            .map(|keyspace| keyspace.shard().group.persist_handle().len_bytes());
+            .map(|keyspace| keyspace.first_shard().group.persist_handle().len_bytes());
         let segments = self.segments();
         let total_bytes: u64 = tables.chain(segments.iter().map(|(_, end)| *end)).sum();
         let interval_s = self

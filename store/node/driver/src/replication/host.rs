@@ -60,7 +60,7 @@ impl Host {
         let default = Handle { inner: self.node.clone() }.default_keyspace();
         // The tables are at least as new as a view that was read before them.
         let list = default.local_view().members().clone();
-        let tables = default.shard().group.persist_handle();
+        let tables = default.first_shard().group.persist_handle();
         follower.set_backed_up(
             crate::runtime::handle::Handle { inner: self.node.clone() }.backup_settings().is_some(),
         );

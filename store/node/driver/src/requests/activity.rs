@@ -148,9 +148,7 @@ impl Keyspace {
     /// The number of requests of this node's clients to each shard, since its start.
     #[must_use]
     pub fn request_counts(&self) -> Vec<u64> {
-        self.shards()
-            .map(|shard| shard.shard().group.activity.requests.load(Ordering::Relaxed))
-            .collect()
+        self.shards().map(|shard| shard.group.activity.requests.load(Ordering::Relaxed)).collect()
     }
 
     /// The shards and keys of a random part of the requests since the last call.

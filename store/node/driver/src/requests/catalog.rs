@@ -240,7 +240,8 @@ impl Handle {
             other => other?,
         };
         let deadline = Instant::now() + self.timing().request_timeout();
-        for shard in self.keyspace(&keyspace.name).iter().flat_map(Keyspace::shards) {
+        let created = self.keyspace(&keyspace.name);
+        for shard in created.iter().flat_map(Keyspace::shards) {
             let mut status = shard.status();
             let _ = timeout_at(
                 deadline,

@@ -19,7 +19,7 @@ impl Handle {
         let turn = self.inner.shared.defragmenting.clone().lock_owned().await;
         let mut tables = Vec::new();
         for keyspace in self.hosted_keyspaces() {
-            let group = &keyspace.shard().group;
+            let group = &keyspace.first_shard().group;
             let compacted = group.view().compacted();
             while group.view().purged() < compacted && self.inner.shared.failure.borrow().is_none()
             {

@@ -176,7 +176,7 @@ impl Keyspace {
                 let request = TransferRequest::Inspect { target, from };
                 let quorum = Quorum { reads: Some(1), writes: None };
                 let TransferResponse::Inspected { mut obstacles, next: rest } =
-                    shard.transfer(request, quorum).await?
+                    self.transfer(shard, request, quorum).await?
                 else {
                     return Err(RequestFailure::NotApplied);
                 };

@@ -9,12 +9,9 @@ use crate::runtime::shard_handle::ShardHandle;
 use crate::runtime::waiters::Completion;
 use quorate_kv::{Envelope, Quota, Refusal, View};
 use quorate_node::declaration::{Data, Durability, Level};
-use quorate_node::{Input, ReadRequest, ShardStatus, WriteRequest, WriteResult};
-use quorate_redis_data::slots_of;
+use quorate_node::{ReadRequest, WriteRequest, WriteResult};
 use quorate_trace::Span;
-use quorate_types::{GroupId, LogIndex, NodeId, ProposalId, RequestFailure, Time, TraceContext};
-use std::borrow::Cow;
-use std::ops::RangeInclusive;
+use quorate_types::{GroupId, LogIndex, ProposalId, RequestFailure, Time, TraceContext};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -24,8 +21,8 @@ const GRACE: Duration = Duration::from_millis(500);
 /// The pause before a write that a job holds is proposed again.
 const HELD_PAUSE: Duration = Duration::from_millis(100);
 
-/// A keyspace on a running node. Functions that concern a single shard, such as the status, use the
-/// first one or the one that [`Keyspace::route`] or [`Keyspace::shards`] has selected.
+/// A whole keyspace on a running node. What concerns only one of its shards, such as the leader, is
+/// in a [`ShardHandle`]. A keyspace with etcd keys always has exactly one shard.
 ///
 /// It follows changes of its declaration. After a deletion, an undo or a conversion, it is
 /// [retired](Keyspace::is_retired).
@@ -33,7 +30,6 @@ const HELD_PAUSE: Duration = Duration::from_millis(100);
 pub struct Keyspace {
     pub(crate) node: Arc<HandleInner>,
     pub(crate) hosted: Arc<Hosted>,
-    pub(crate) number: usize,
     /// Whether requests reach it although it serves no clients.
     pub(crate) is_for_job: bool,
 }
@@ -63,13 +59,13 @@ pub enum Freshness {
 
 impl Keyspace {
     pub(crate) fn new(node: &Arc<HandleInner>, hosted: &Arc<Hosted>) -> Keyspace {
-        Keyspace { node: node.clone(), hosted: hosted.clone(), number: 0, is_for_job: false }
+        Keyspace { node: node.clone(), hosted: hosted.clone(), is_for_job: false }
     }
 
     /// The id in the catalog. No other keyspace ever has it.
     #[must_use]
     pub fn id(&self) -> GroupId {
-        self.hosted.shards[0].group.id
+        self.first_shard().group.id
     }
 
     /// Whether it fails all requests with [`RequestFailure::NoKeyspace`]. Its name may belong to
@@ -94,62 +90,44 @@ impl Keyspace {
     /// Identifies it for subscribers. Unlike the id, it stays the same in a conversion.
     #[must_use]
     pub fn lineage(&self) -> GroupId {
-        self.shard().group.declaration.load().lineage()
+        self.first_shard().group.declaration.load().lineage()
     }
 
     /// Whether its shards refuse all requests because of a job. All writes before that are in the
     /// result of the job.
     pub(crate) fn is_fenced(&self) -> bool {
-        self.shard().group.declaration.load().gate.stage.is_closed()
+        self.first_shard().group.declaration.load().gate.stage.is_closed()
     }
 
     /// The maximum size of the data, in a keyspace with etcd keys.
     #[must_use]
     pub fn quota(&self) -> Quota {
-        let declared = self.shard().group.declaration.load().quota_bytes;
+        let declared = self.first_shard().group.declaration.load().quota_bytes;
         declared.map_or(self.node.config.maintenance.quota, |size| Quota { len_bytes: size.0 })
     }
 
-    pub(crate) fn shard(&self) -> &Arc<ShardHandle> {
-        &self.hosted.shards[self.number]
-    }
-
-    /// Selects one shard after the other, of those that this node knows to exist.
-    pub fn shards(&self) -> impl Iterator<Item = Keyspace> + '_ {
-        self.hosted
-            .routing
-            .shards()
-            .numbers
-            .iter()
-            .map(|number| Keyspace { number, ..self.clone() })
-    }
-
-    /// The same, including a shard whose split may not have happened yet.
-    pub fn opened_shards(&self) -> impl Iterator<Item = Keyspace> + '_ {
-        self.declaration().shard_set().iter().map(|number| Keyspace { number, ..self.clone() })
-    }
-
-    /// The number of the selected shard, which is its first bucket.
+    /// Shard 0, which every keyspace has. It is the only one unless the keyspace
+    /// [is sharded](Keyspace::is_sharded).
     #[must_use]
-    pub fn number(&self) -> usize {
-        self.number
+    #[inline]
+    pub fn first_shard(&self) -> &ShardHandle {
+        &self.hosted.shards[0]
     }
 
-    /// The hash slots of the selected shard.
-    #[must_use]
-    pub fn slots(&self) -> RangeInclusive<u16> {
-        slots_of(self.hosted.routing.shards().numbers.buckets(self.number))
+    /// The shards that this node knows to exist, in the order of their numbers.
+    pub fn shards(&self) -> impl Iterator<Item = &ShardHandle> {
+        self.hosted.routing.shards().numbers.iter().map(|number| &*self.hosted.shards[number])
     }
 
-    /// Selects the shard that contains `key`.
+    /// Like [`Keyspace::shards`], but includes a new shard whose split may not have happened yet.
+    pub(crate) fn opened_shards(&self) -> impl Iterator<Item = &Arc<ShardHandle>> {
+        self.declaration().shard_set().iter().filter_map(|number| self.hosted.shards.get(number))
+    }
+
+    /// The shard that contains `key`.
     #[must_use]
-    pub fn route(&self, key: &[u8]) -> Cow<'_, Keyspace> {
-        let number = self.hosted.routing.shards().of(key);
-        if number == self.number {
-            Cow::Borrowed(self)
-        } else {
-            Cow::Owned(Keyspace { number, ..self.clone() })
-        }
+    pub fn shard_of(&self, key: &[u8]) -> &ShardHandle {
+        &self.hosted.shards[self.hosted.routing.shards().of(key)]
     }
 
     #[must_use]
@@ -160,74 +138,61 @@ impl Keyspace {
     /// The declaration that is in force on this node now.
     #[must_use]
     pub fn declaration(&self) -> Arc<quorate_node::declaration::Keyspace> {
-        self.shard().group.declaration.load_full()
+        self.first_shard().group.declaration.load_full()
     }
 
     /// Whether the keyspace declares shards.
     #[must_use]
     pub fn is_sharded(&self) -> bool {
-        self.shard().group.declaration.load().is_sharded()
+        self.first_shard().group.declaration.load().is_sharded()
     }
 
     /// Whether a leader orders the writes. This never changes.
     #[must_use]
     pub fn has_leader(&self) -> bool {
-        self.shard().group.has_leader
+        self.first_shard().group.has_leader
     }
 
     /// The declared consistency level.
     #[must_use]
     pub fn level(&self) -> Level {
-        self.shard().group.declaration.load().level
+        self.first_shard().group.declaration.load().level
     }
 
     /// The maximum staleness of reads, if one is declared.
     #[must_use]
     pub fn max_staleness(&self) -> Option<Duration> {
-        self.shard().group.declaration.load().max_staleness()
+        self.first_shard().group.declaration.load().max_staleness()
     }
 
     /// Which failures an acknowledged write survives, on a node with a disk.
     #[must_use]
     pub fn durability(&self) -> Durability {
-        self.shard().group.declaration.load().durability
+        self.first_shard().group.declaration.load().durability
     }
 
     /// The kind of data, which determines the supported requests.
     #[must_use]
     pub fn data(&self) -> Data {
-        self.shard().group.data
-    }
-
-    /// Role, leader and indexes, with their changes.
-    #[must_use]
-    pub fn status(&self) -> watch::Receiver<ShardStatus> {
-        self.shard().group.status.subscribe()
+        self.first_shard().group.data
     }
 
     /// The users and roles on this node, with their changes. Only the default keyspace has any.
     #[must_use]
     pub fn users(&self) -> watch::Receiver<quorate_kv::Auth> {
-        self.shard().group.auth.subscribe()
+        self.first_shard().group.auth.subscribe()
     }
 
     /// The newest view on this node. It can be old.
     #[must_use]
     pub fn local_view(&self) -> Arc<View> {
-        self.shard().group.view()
+        self.first_shard().group.view()
     }
 
     /// The log time as estimated by this node, in nanoseconds. Lease expiries use it.
     #[must_use]
     pub fn log_time_ns(&self) -> u64 {
-        self.node.clock.now().0.saturating_add_signed(self.shard().group.clock_offset_ns())
-    }
-
-    /// The log index at which the data on this node differs from the leader's, if a difference was
-    /// found.
-    #[must_use]
-    pub fn diverged(&self) -> Option<LogIndex> {
-        self.shard().group.diverged()
+        self.node.clock.now().0.saturating_add_signed(self.first_shard().group.clock_offset_ns())
     }
 
     /// Whether this node has found damage in the tables of the keyspace, and still uses them.
@@ -239,7 +204,7 @@ impl Keyspace {
     /// The number of watchers on this node that have not received all past events.
     #[must_use]
     pub fn slow_watchers(&self) -> u64 {
-        self.shard().group.slow_watchers()
+        self.first_shard().group.slow_watchers()
     }
 
     pub(crate) fn deadline(&self, options: RequestOptions) -> Time {
@@ -247,11 +212,7 @@ impl Keyspace {
         self.node.clock.now() + timeout.min(self.node.config.timing.request_timeout())
     }
 
-    pub(crate) fn check_serving(&self) -> Result<(), RequestFailure> {
-        self.check_serving_in(self.shard())
-    }
-
-    pub(crate) fn check_serving_in(&self, shard: &ShardHandle) -> Result<(), RequestFailure> {
+    pub(crate) fn check_serving(&self, shard: &ShardHandle) -> Result<(), RequestFailure> {
         if shard.group.diverged().is_some() {
             Err(RequestFailure::Corrupt)
         } else if self.is_retired() && !self.is_for_job {
@@ -290,7 +251,7 @@ impl Keyspace {
             envelope.unix_ms = Some(self.node.clock.unix().0);
         }
         // Only during a job can a write be held, so only then is it copied.
-        while self.shard().group.declaration.load().gate.stage.destination().is_some() {
+        while self.first_shard().group.declaration.load().gate.stage.destination().is_some() {
             let response = self.propose_once(envelope.clone(), options, deadline).await?;
             if response.outcome != Err(Refusal::Held)
                 || self.node.clock.until(deadline) < 4 * HELD_PAUSE
@@ -308,18 +269,17 @@ impl Keyspace {
         options: RequestOptions,
         deadline: Time,
     ) -> Result<WriteResult, RequestFailure> {
-        self.check_serving()?;
-        self.shard().group.declaration.load().admit(&mut envelope)?;
+        let shard = self.first_shard();
+        self.check_serving(shard)?;
+        shard.group.declaration.load().admit(&mut envelope)?;
         let (waiting, completion) = self.node.shared.waiters.register();
         envelope.id = ProposalId { origin: self.node.me, sequence: waiting.sequence };
         let write = WriteRequest { envelope, deadline, require_leader: options.require_leader };
-        self.send(Event::Write(self.shard().group.id, write, self.node.clock.now()))?;
+        shard.inbox.request(Event::Write(shard.group.id, write, self.node.clock.now()))?;
         match self.wait(completion, deadline).await? {
             // The response of a replica with different data may be wrong, although the write itself
             // is in the log.
-            Completion::Write(_) if self.shard().group.diverged().is_some() => {
-                Err(RequestFailure::TimedOut)
-            }
+            Completion::Write(_) if shard.diverged().is_some() => Err(RequestFailure::TimedOut),
             Completion::Write(WriteResult { outcome: Err(Refusal::Fenced), .. }) => {
                 Err(RequestFailure::ReadOnly)
             }
@@ -341,10 +301,10 @@ impl Keyspace {
         freshness: Freshness,
         options: RequestOptions,
     ) -> Result<Arc<View>, RequestFailure> {
-        self.check_serving()?;
+        self.check_serving(self.first_shard())?;
         match freshness {
             // Lost tables look like an empty keyspace.
-            _ if self.shard().group.status.borrow().damage
+            _ if self.first_shard().group.status.borrow().damage
                 == Some(quorate_node::Damage::Tables) =>
             {
                 Err(RequestFailure::Loading)
@@ -353,7 +313,7 @@ impl Keyspace {
             Freshness::Session(at_least) => self.view_at(at_least, options).await,
             Freshness::Linearizable => self.recent_view(Duration::ZERO, options).await,
             Freshness::Within(max)
-                if self.shard().group.staleness().is_fresh(self.node.clock.now(), max) =>
+                if self.first_shard().group.staleness().is_fresh(self.node.clock.now(), max) =>
             {
                 Ok(self.local_view())
             }
@@ -367,13 +327,14 @@ impl Keyspace {
         max_staleness: Duration,
         options: RequestOptions,
     ) -> Result<Arc<View>, RequestFailure> {
-        self.confirm(max_staleness, options).await?;
-        self.check_serving().map(|()| self.local_view())
+        self.confirm(self.first_shard(), max_staleness, options).await?;
+        self.check_serving(self.first_shard()).map(|()| self.local_view())
     }
 
-    /// Waits until the state machine has applied everything that is older than `max_staleness`.
+    /// Waits until this node has applied all writes to `shard` that are older than `max_staleness`.
     pub(crate) async fn confirm(
         &self,
+        shard: &ShardHandle,
         max_staleness: Duration,
         options: RequestOptions,
     ) -> Result<(), RequestFailure> {
@@ -384,7 +345,7 @@ impl Keyspace {
         let require_leader = options.require_leader;
         let read = ReadRequest { sequence, deadline, require_leader, max_staleness };
         let requested_at = self.node.clock.now();
-        self.send(Event::Read(self.shard().group.id, read))?;
+        shard.inbox.request(Event::Read(shard.group.id, read))?;
         let end = self.wait(end, deadline).await;
         self.node.shared.meters.read_confirmed(self.node.clock.now().since(requested_at));
         self.end_step(options, "read index", traced, end.as_ref().err().copied());
@@ -407,7 +368,7 @@ impl Keyspace {
             return Ok(view);
         }
         let wait = self.node.clock.until(self.deadline(options));
-        let mut applied = self.shard().group.applied.subscribe();
+        let mut applied = self.first_shard().group.applied.subscribe();
         match tokio::time::timeout(wait, applied.wait_for(|applied| *applied >= at_least)).await {
             Ok(Ok(_)) => Ok(self.local_view()),
             Ok(Err(_)) => Err(RequestFailure::Stopped),
@@ -435,10 +396,6 @@ impl Keyspace {
         }
     }
 
-    pub(crate) fn send(&self, event: Event) -> Result<(), RequestFailure> {
-        self.shard().inbox.request(event)
-    }
-
     pub(crate) async fn wait(
         &self,
         completion: tokio::sync::oneshot::Receiver<Completion>,
@@ -454,18 +411,10 @@ impl Keyspace {
 
     #[must_use]
     pub fn watch(&self) -> WatchStream {
-        let stream = WatchStream::open(self.shard().clone());
+        let stream = WatchStream::open(self.hosted.shards[0].clone());
         if self.is_retired() {
             stream.end();
         }
         stream
-    }
-
-    /// Transfers the leadership of the group to `to`, if this node is the leader.
-    ///
-    /// # Errors
-    /// [`RequestFailure::Overloaded`] or [`RequestFailure::Stopped`].
-    pub fn transfer_leadership(&self, to: NodeId) -> Result<(), RequestFailure> {
-        self.send(Event::Input(Input::TransferLeadership { group: self.shard().group.id, to }))
     }
 }

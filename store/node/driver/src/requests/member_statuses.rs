@@ -67,6 +67,6 @@ impl Handle {
     pub(crate) fn send_to(&self, members: &BTreeSet<NodeId>, message: Message) {
         let message = PeerMessage::from(message);
         let messages = members.iter().map(|to| (*to, DEFAULT_GROUP, message.clone())).collect();
-        self.default_keyspace().shard().inbox.complete_while_busy(Event::Send(messages));
+        self.default_keyspace().first_shard().inbox.complete_while_busy(Event::Send(messages));
     }
 }

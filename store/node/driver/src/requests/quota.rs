@@ -63,7 +63,7 @@ impl Keyspace {
     ) -> Result<(), OverQuota> {
         let keyspace = self.id();
         let usage = self.usage();
-        let declared = self.shard().group.declaration.load();
+        let declared = self.first_shard().group.declaration.load();
         if !connection.contains(keyspace) {
             let max = declared.quota_connections.map_or(u32::MAX, u32::from);
             let more = |open| (open < max).then_some(open + 1);
@@ -91,7 +91,8 @@ impl Keyspace {
         closes: bool,
     ) -> Result<(), OverQuota> {
         self.admit(connection, 0)?;
-        let Some(rate) = self.shard().group.declaration.load().quota_requests_per_s.map(u32::from)
+        let Some(rate) =
+            self.first_shard().group.declaration.load().quota_requests_per_s.map(u32::from)
         else {
             return Ok(());
         };

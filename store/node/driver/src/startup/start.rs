@@ -470,24 +470,21 @@ impl Running {
     /// threads.
     pub async fn shut_down(self) {
         self.handle.announce_shutdown().await;
-        let shards: Vec<_> = self
-            .handle
-            .hosted_keyspaces()
-            .flat_map(|keyspace| keyspace.shards().collect::<Vec<_>>())
-            .collect();
+        let keyspaces: Vec<_> = self.handle.hosted_keyspaces().collect();
+        let shards: Vec<_> = keyspaces.iter().flat_map(|keyspace| keyspace.shards()).collect();
         join_all(shards.iter().map(|shard| self.hand_over(shard))).await;
         // Joining threads blocks, so it needs a thread for blocking work.
         let _ = tokio::task::spawn_blocking(move || drop(self)).await;
     }
 
-    async fn hand_over(&self, keyspace: &crate::Keyspace) {
-        let mut status = keyspace.status();
+    async fn hand_over(&self, shard: &crate::ShardHandle) {
+        let mut status = shard.status();
         let me = self.handle.node_id();
         if !status.borrow().is_leader() {
             return;
         }
         for other in self.handle.members().into_iter().filter(|member| member.id != me) {
-            if keyspace.transfer_leadership(other.id).is_err() {
+            if shard.transfer_leadership(other.id).is_err() {
                 return;
             }
             let gone = status.wait_for(|status| !status.is_leader());

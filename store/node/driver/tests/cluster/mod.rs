@@ -73,7 +73,7 @@ async fn count(node: &Running) -> i64 {
 
 async fn leader_position(nodes: &[Option<Running>]) -> usize {
     let node = nodes.iter().flatten().next().expect("one runs");
-    let mut status = default_of(node).status();
+    let mut status = default_of(node).first_shard().status();
     let alive = |id| nodes.iter().flatten().any(|node| node.handle().node_id() == id);
     let known = status.wait_for(|status| status.leader.is_some_and(alive));
     let leader = tokio::time::timeout(Duration::from_secs(10), known)
@@ -204,12 +204,12 @@ async fn a_node_without_a_valid_certificate_is_rejected() {
         let other = Authority::new(dir.path(), "other");
         with_tls(&mut configs[2..], if name == "other" { &other } else { &authority }, serial);
         let outsider = start(&configs[2]).expect("starts");
-        let before = default_of(&outsider).status().borrow().commit;
+        let before = default_of(&outsider).first_shard().status().borrow().commit;
         leader_position(&nodes).await;
         for n in 0..20 {
             put(nodes[0].as_ref().expect("runs"), format!("{n}"), "v".to_owned()).await;
         }
-        let status = default_of(&outsider).status();
+        let status = default_of(&outsider).first_shard().status();
         let status = status.borrow();
         assert!(status.leader.is_none() && status.commit == before, "{name}: {status:?}");
     }
@@ -277,7 +277,7 @@ async fn a_member_that_lost_its_disk_does_not_vote() {
     let first = start(&configs[0]).expect("starts");
     for node in &empty {
         is_refused(node).await;
-        assert_eq!(default_of(node).status().borrow().commit.0, 0);
+        assert_eq!(default_of(node).first_shard().status().borrow().commit.0, 0);
     }
     assert_eq!(default_of(&first).local_view().revision().0, 3, "the writes are still there");
 }

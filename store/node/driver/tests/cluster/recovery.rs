@@ -66,7 +66,7 @@ async fn a_copy_from_before_two_splits_gives_its_keys_to_all_three_shards() {
     let keys: Vec<String> = (0..64).map(|key| format!("key{key}")).collect();
     expect(&nodes[0], &format!("MSET {} 1", keys.join(" 1 ")), Reply::OK).await;
     until("the copy is complete", async || {
-        crate::served(&nodes[4], "players").redis_shard().keys == 64
+        crate::served(&nodes[4], "players").first_shard().redis_key_count() == 64
     })
     .await;
     nodes.truncate(4);
@@ -93,7 +93,7 @@ async fn a_copy_from_before_two_splits_gives_its_keys_to_all_three_shards() {
     for node in &nodes {
         let players = crate::served(node, "players");
         until("each key is in one shard", async || {
-            players.shards().map(|shard| shard.redis_shard().keys).sum::<u64>() == 64
+            players.shards().map(|shard| shard.redis_key_count()).sum::<u64>() == 64
         })
         .await;
         expect(node, &format!("EXISTS {}", keys.join(" ")), Reply::Integer(64)).await;

@@ -77,7 +77,7 @@ impl Keyspace {
         let shard = &self.hosted.shards[shortcut.shard];
         // During a reload, requests and cancellations pass the group. This request must not
         // overtake them.
-        if shard.group.is_reloading() || self.check_serving_in(shard).is_err() {
+        if shard.group.is_reloading() || self.check_serving(shard).is_err() {
             return Err(Progress::NeedsRouter);
         }
         let mut call = RedisRequest {

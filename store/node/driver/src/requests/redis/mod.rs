@@ -65,15 +65,6 @@ impl RedisOptions<'_> {
     }
 }
 
-/// The Redis data of one shard on this node.
-pub struct RedisShard {
-    /// In all databases.
-    pub keys: u64,
-    pub status: RedisStatus,
-    /// Only in a keyspace without a leader.
-    pub replica: Option<ReplicaStatus>,
-}
-
 /// A backup of a keyspace with Redis data. The shards keep their rows for it until it is dropped,
 /// at most for an hour.
 pub struct Backup<'a> {
@@ -157,7 +148,7 @@ impl Keyspace {
     ) -> Result<RoutedResponse, RequestFailure> {
         let writes = request.commands().iter().any(|command| !command.only_reads());
         let is_blocking = request.waiting().is_some();
-        if writes && self.shard().group.declaration.load().read_only {
+        if writes && self.first_shard().group.declaration.load().read_only {
             // The shards refuse it, too. But a pipeline would have reached several of them.
             return Err(RequestFailure::ReadOnly);
         }
@@ -210,7 +201,9 @@ impl Keyspace {
         }
         if current.level() == Level::Sequential {
             // The session cannot remember this write. So this node gets it before the next read.
-            let _ = current.confirm(Duration::ZERO, RequestOptions::default()).await;
+            let _ = current
+                .confirm(current.first_shard(), Duration::ZERO, RequestOptions::default())
+                .await;
         }
         outcome.map(|response| RoutedResponse { seen: LogIndex(0), ..response })
     }
@@ -277,7 +270,7 @@ impl Keyspace {
     /// [`RequestFailure`]. Nothing was changed.
     pub async fn local_rows(&self, upto: LogIndex) -> Result<Arc<dyn Snapshot>, RequestFailure> {
         let _ = self.view(Freshness::Session(upto), RequestOptions::default()).await?;
-        let rows = self.shard().group.stored().rows;
+        let rows = self.first_shard().group.stored().rows;
         // The cluster may have grown meanwhile, and moved the keyspace to other nodes.
         let is_deleted = self.has_leader() && matches!(quorate_node::is_deleted(&*rows), Ok(true));
         if is_deleted { Err(RequestFailure::NotApplied) } else { Ok(rows) }
@@ -287,8 +280,8 @@ impl Keyspace {
     /// node, so they can lack acknowledged writes.
     #[must_use]
     pub fn replica_rows(&self, number: usize) -> Option<Arc<dyn Snapshot>> {
-        let shard = self.opened_shards().find(|shard| shard.number == number)?;
-        let group = &shard.shard().group;
+        let shard = self.opened_shards().find(|shard| shard.number() == number)?;
+        let group = &shard.group;
         let is_member = self.has_leader() && group.status.borrow().members.contains(self.node.me);
         let stored = group.stored();
         (is_member && shard.diverged().is_none() && stored.at.index > LogIndex(0))
@@ -315,16 +308,23 @@ impl Keyspace {
         timeout: Option<Duration>,
     ) -> Result<usize, RequestFailure> {
         if self.has_leader() {
-            return Ok(self.shard().group.status.borrow().members.voters().len() / 2);
+            return Ok(self.first_shard().group.status.borrow().members.voters().len() / 2);
         }
         if let Some(copies) = self.declaration().fixed_write_quorum() {
             return Ok(copies - 1);
         }
         let deadline = self.deadline(RequestOptions { timeout, ..RequestOptions::default() });
         let (waiting, completion) = self.node.shared.waiters.register();
-        let group = self.shard().group.id;
+        let shard = self.first_shard();
+        let group = shard.group.id;
         let sequence = waiting.sequence;
-        self.send(Event::Input(Input::Wait { group, sequence, written, copies, deadline }))?;
+        shard.inbox.request(Event::Input(Input::Wait {
+            group,
+            sequence,
+            written,
+            copies,
+            deadline,
+        }))?;
         match self.wait(completion, deadline).await? {
             Completion::Redis(RedisResponse { body: ShardResponse::Replies(replies), .. }) => {
                 match replies[..] {
@@ -347,7 +347,7 @@ impl Keyspace {
     /// the leader, this includes uncommitted writes.
     #[must_use]
     pub fn database_sizes(&self) -> Vec<DatabaseSize> {
-        let mut all = self.shard().group.redis().sizes.clone();
+        let mut all = self.first_shard().group.redis().sizes.clone();
         for shard in self.hosted.shards.iter().skip(1) {
             for (total, size) in all.iter_mut().zip(&shard.group.redis().sizes) {
                 total.keys += size.keys;
@@ -361,36 +361,27 @@ impl Keyspace {
     #[must_use]
     pub fn redis_status(&self) -> RedisStatus {
         self.hosted.shards.iter().for_each(|shard| shard.apply.update_status());
-        let shards = self.hosted.shards.iter().map(|shard| shard.group.redis().status);
+        let shards = self.hosted.shards.iter().map(|shard| shard.redis_status());
         shards.reduce(RedisStatus::add).expect("every keyspace has a shard")
-    }
-
-    /// The Redis data of the selected shard.
-    #[must_use]
-    pub fn redis_shard(&self) -> RedisShard {
-        let redis = self.shard().group.redis();
-        let keys = redis.sizes.iter().map(|size| size.keys as u64).sum();
-        RedisShard { keys, status: redis.status, replica: redis.replica.clone() }
     }
 
     /// The size of the Redis data of each shard on this node.
     pub fn redis_usage(&self) -> impl Iterator<Item = ShardUsage> {
-        let shards = self.hosted.shards.iter().map(|shard| shard.group.redis().status);
+        let shards = self.hosted.shards.iter().map(|shard| shard.redis_status());
         shards.map(|status| ShardUsage { len_bytes: status.memory_bytes, cache: status.cache })
     }
 
     /// The size of the tables on this node. The shards of a keyspace share them.
     #[must_use]
     pub fn tables_len_bytes(&self) -> u64 {
-        self.shard().group.persist_handle().len_bytes()
+        self.first_shard().group.persist_handle().len_bytes()
     }
 
     /// The state of the replica, if the keyspace has no leader. If it is sharded, this covers all
     /// shards that this node stores.
     #[must_use]
     pub fn replica_status(&self) -> Option<ReplicaStatus> {
-        let shards =
-            self.hosted.shards.iter().filter_map(|shard| shard.group.redis().replica.clone());
+        let shards = self.hosted.shards.iter().filter_map(|shard| shard.replica_status());
         shards.reduce(ReplicaStatus::and)
     }
 
@@ -428,7 +419,7 @@ mod tests {
         let declarations = Declarations::default().with_redis().expect("room for it");
         let store = Quorate::open_with(None, declarations).expect("a store");
         let keyspace = store.handle().keyspace(REDIS_KEYSPACE).expect("it is declared");
-        keyspace.shard().group.set_reloading(true);
+        keyspace.first_shard().group.set_reloading(true);
         let waiting = tokio::time::timeout(
             Duration::from_millis(50),
             keyspace.execute_redis(request(&["BLPOP", "list", "0"]), RedisOptions::default()),

@@ -207,7 +207,7 @@ impl Keyspace {
     fn submit(&self, call: ShardCall, quorum: Quorum) -> Result<Pending, RequestFailure> {
         let ShardCall { id, shard: number, body, range_end, deadline, seen, max_staleness } = call;
         let shard = &self.hosted.shards[number];
-        self.check_serving_in(shard)?;
+        self.check_serving(shard)?;
         if let ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } = &body
         {
             self.count_load(number, commands.len(), |at| commands[at].keys().next());
@@ -225,23 +225,23 @@ impl Keyspace {
         Ok(Pending { call: id, shard: number, sequence, via_group, completion })
     }
 
-    /// Sends the request of a job to the selected shard, and waits for the response.
+    /// Sends the request of a job to a shard, and waits for the response.
     pub(crate) async fn transfer(
         &self,
+        shard: &ShardHandle,
         request: TransferRequest,
         quorum: Quorum,
     ) -> Result<TransferResponse, RequestFailure> {
-        self.check_serving()?;
+        self.check_serving(shard)?;
         let deadline = self.deadline(RequestOptions::default());
         let body = ShardRequest::Transfer(Box::new(request));
-        let (sequence, _, completion) = self.send_request(self.shard(), quorum, |origin| {
-            RedisRequest::new(origin, body, deadline)
-        })?;
+        let (sequence, _, completion) =
+            self.send_request(shard, quorum, |origin| RedisRequest::new(origin, body, deadline))?;
         let completion = self.wait(completion, deadline).await;
         self.node.shared.waiters.forget(sequence);
         match completion? {
             // A replica that differs may send a wrong response.
-            Completion::Redis(_) if self.diverged().is_some() => Err(RequestFailure::TimedOut),
+            Completion::Redis(_) if shard.diverged().is_some() => Err(RequestFailure::TimedOut),
             Completion::Redis(RedisResponse {
                 body: ShardResponse::Transfer(response), ..
             }) => Ok(response),
