@@ -403,9 +403,9 @@ const STAGED: [Bug; 5] = [
 ];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do
 /// not authenticate. Four by `quorate-crdt`, because simulated runs are too short to read many
-/// rows. The next one by `quorate-redis-data`, four by `quorate-node`, two by `quorate-consensus`,
+/// rows. The next one by `quorate-redis-data`, five by `quorate-node`, two by `quorate-consensus`,
 /// then by `quorate-leaderless`, and from `LateResponseSaved` on by the services.
-const ELSEWHERE: [Bug; 31] = [
+const ELSEWHERE: [Bug; 32] = [
     bugs::NESTED_TXN_UNCHECKED,
     bugs::OLD_PERMISSIONS_ACCEPTED,
     bugs::LATE_WRITE_UNREAD,
@@ -416,6 +416,7 @@ const ELSEWHERE: [Bug; 31] = [
     bugs::WATCH_OUTLIVES_LEADER,
     bugs::READ_WAITS_FOR_DELETED_COPY,
     bugs::REPEATED_AFTER_RESTART,
+    bugs::DELETED_WRITE_ACKNOWLEDGED,
     bugs::WALL_CLOCK_OF_SENDER,
     bugs::FORMER_MEMBER_PROMOTED,
     bugs::VOTE_BEFORE_MEMBERSHIP,

@@ -35,6 +35,7 @@ quorate_types::bugs! {
     TICKET_BEFORE_COMMIT, "ticket-before-commit", "A connection may send its replies as soon as their entry is proposed.";
     TICKET_SURVIVES_UNDO, "ticket-survives-undo", "A later commit releases replies whose effects were undone.";
     TICKET_REPEATED_EARLY, "ticket-repeated-early", "A deposed leader repeats writes whose entry can still commit.";
+    DELETED_WRITE_ACKNOWLEDGED, "deleted-write-acknowledged", "A node acknowledges a Redis write although its keyspace was deleted meanwhile.";
     UNDONE_ROWS_DROPPED, "undone-rows-dropped", "Rows that were encoded with a lost entry never reach the tables.";
     LOST_EFFECTS_KEPT, "lost-effects-kept", "A node keeps the effects of a Redis command although they are in no log.";
     ENTRY_AFTER_GAP_APPLIED, "entry-after-gap-applied", "An entry with Redis effects is applied although the previous one was lost.";

@@ -19,7 +19,9 @@ use crate::world::sessions::Sessions;
 use crate::world::{MS, coverage_points};
 use quorate_membership::Stage;
 use quorate_node::declaration::Keyspace;
-use quorate_node::{Input, Origin, Quorum, RedisRequest, RedisResponse, ToMachine};
+use quorate_node::{
+    Input, Origin, Quorum, RedisRequest, RedisResponse, RequestKind, ServingState, ToMachine,
+};
 use quorate_redis_data::{Response as Replies, SESSION_LOST, ShardRequest};
 use quorate_router::{
     self as router, BackupStep, CallId, Effect, Retry, RoutedResponse, Router, Routing, Session,
@@ -325,9 +327,16 @@ impl<'a> RedisFrontEnd<'a> {
         if let Some((client, token)) = client.zip(routed.router.session().updates.take()) {
             self.sessions.on_response(client, id, token, std::mem::take(&mut routed.shown));
         }
-        if outcome.is_ok() && is_write && routed.retired == Some(RequestFailure::NoKeyspace) {
+        // Simulated front ends do not track divergence. They count a blocking command as any other
+        // write, so its outcome is unknown even if it took nothing.
+        let is_deleted = routed.retired == Some(RequestFailure::NoKeyspace);
+        let state = ServingState { has_diverged: false, is_deleted };
+        let kind = if is_write { RequestKind::Write } else { RequestKind::Read };
+        if let Ok(response) = &outcome
+            && let Err(failure) = state.check_routed_response(kind, response)
+        {
             coverage_points::WRITE_DURING_DELETE.reach();
-            outcome = Err(RequestFailure::TimedOut);
+            outcome = Err(failure);
         }
         if outcome.as_ref().is_ok_and(is_complete) {
             self.check_served(routed);

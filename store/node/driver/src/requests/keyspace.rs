@@ -9,7 +9,7 @@ use crate::runtime::shard_handle::ShardHandle;
 use crate::runtime::waiters::Completion;
 use quorate_kv::{Envelope, Quota, Refusal, View};
 use quorate_node::declaration::{Data, Durability, Level};
-use quorate_node::{ReadRequest, WriteRequest, WriteResult};
+use quorate_node::{ReadRequest, ServingState, WriteRequest, WriteResult};
 use quorate_trace::Span;
 use quorate_types::{GroupId, LogIndex, ProposalId, RequestFailure, Time, TraceContext};
 use std::sync::Arc;
@@ -224,6 +224,18 @@ impl Keyspace {
         }
     }
 
+    /// Whether it has stopped serving clients, and no job has taken over its data.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.is_retired() && !self.is_fenced()
+    }
+
+    /// The facts that decide whether a response of `shard` may go to its client. Read them after
+    /// the response has arrived.
+    #[inline]
+    pub(crate) fn serving_state(&self, shard: &ShardHandle) -> ServingState {
+        ServingState { has_diverged: shard.diverged().is_some(), is_deleted: self.is_deleted() }
+    }
+
     /// Executes a command once, and waits for the outcome. The command must have passed
     /// [`quorate_kv::validate`]. The node sets the id and the trace of the envelope.
     ///
@@ -277,13 +289,13 @@ impl Keyspace {
         let write = WriteRequest { envelope, deadline, require_leader: options.require_leader };
         shard.inbox.request(Event::Write(shard.group.id, write, self.node.clock.now()))?;
         match self.wait(completion, deadline).await? {
-            // The response of a replica with different data may be wrong, although the write itself
-            // is in the log.
-            Completion::Write(_) if shard.diverged().is_some() => Err(RequestFailure::TimedOut),
-            Completion::Write(WriteResult { outcome: Err(Refusal::Fenced), .. }) => {
-                Err(RequestFailure::ReadOnly)
+            Completion::Write(response) => {
+                self.serving_state(shard).check_shard_response()?;
+                match response.outcome {
+                    Err(Refusal::Fenced) => Err(RequestFailure::ReadOnly),
+                    _ => Ok(response),
+                }
             }
-            Completion::Write(response) => Ok(response),
             Completion::Failed(failure) => Err(failure),
             Completion::ReadReady | Completion::Redis(_) => {
                 unreachable!("the number belongs to a write")

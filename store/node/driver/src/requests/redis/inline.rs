@@ -8,7 +8,7 @@ use crate::runtime::apply_thread::InlineResponse;
 use crate::runtime::tickets;
 use crate::runtime::turns;
 
-use quorate_node::{Origin, RedisRequest, TicketOutcome};
+use quorate_node::{Origin, RedisRequest};
 use quorate_redis_data::{Request, Response, ShardResponse};
 use quorate_router::{RoutedResponse, ShardPositions, Shortcut};
 use quorate_types::{LogIndex, NO_WAITER, RequestFailure, Time};
@@ -132,11 +132,7 @@ impl Keyspace {
             return None;
         };
         let outcome = *outcome.wait().await;
-        // A replica that differs may have a wrong response, and no client can read a write to a
-        // deleted keyspace.
-        let has_diverged = self.hosted.shards[shortcut.shard].group.diverged().is_some();
-        let is_in_doubt = has_diverged || self.is_retired() && !self.is_fenced();
-        let outcome = if is_in_doubt { TicketOutcome::Unknown } else { outcome };
+        let outcome = self.serving_state(&self.hosted.shards[shortcut.shard]).check_ticket(outcome);
         Some(outcome.resolve(request.commands(), body)?.map(|response| {
             let body = shortcut.finish(response.body, response.seen, seen, positions);
             RoutedResponse { seen: *seen, ..RoutedResponse::new(body) }

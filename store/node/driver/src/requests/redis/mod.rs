@@ -12,8 +12,10 @@ use crate::runtime::shard_handle::ShardHandle;
 use crate::runtime::waiters::Completion;
 pub use inline::{Pending, SessionPosition};
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Level};
-use quorate_node::{Input, Quorum, RedisResponse, RedisStatus, ReplicaStatus};
-use quorate_redis_data::{DatabaseSize, Request, Response, ShardResponse, ShardUsage};
+use quorate_node::{
+    Input, Quorum, RedisResponse, RedisStatus, ReplicaStatus, RequestKind, ServingState,
+};
+use quorate_redis_data::{DatabaseSize, Request, ShardResponse, ShardUsage};
 use quorate_resp::Reply;
 use quorate_router::Retry;
 use quorate_router::{
@@ -146,22 +148,15 @@ impl Keyspace {
         request: Request,
         options: &mut RedisOptions<'_>,
     ) -> Result<RoutedResponse, RequestFailure> {
-        let writes = request.commands().iter().any(|command| !command.only_reads());
-        let is_blocking = request.waiting().is_some();
-        if writes && self.first_shard().group.declaration.load().read_only {
+        let kind = RequestKind::of(&request);
+        if kind != RequestKind::Read && self.first_shard().group.declaration.load().read_only {
             // The shards refuse it, too. But a pipeline would have reached several of them.
             return Err(RequestFailure::ReadOnly);
         }
         let response = self.route_request(now, router::Input::Execute(request), options).await?;
-        if writes && self.is_retired() && !self.is_fenced() {
-            // The keyspace was deleted meanwhile, and no client can read the write.
-            let is_empty = matches!(&response.body, Response::Replies(all) if matches!(all[..], [Reply::Null | Reply::NullArray]));
-            return Err(if is_blocking && is_empty {
-                RequestFailure::NoKeyspace
-            } else {
-                RequestFailure::TimedOut
-            });
-        }
+        // The router has got no response from a shard that had diverged: see `input_of`.
+        let state = ServingState { has_diverged: false, is_deleted: self.is_deleted() };
+        state.check_routed_response(kind, &response)?;
         Ok(response)
     }
 

@@ -239,9 +239,11 @@ impl Keyspace {
             self.send_request(shard, quorum, |origin| RedisRequest::new(origin, body, deadline))?;
         let completion = self.wait(completion, deadline).await;
         self.node.shared.waiters.forget(sequence);
-        match completion? {
-            // A replica that differs may send a wrong response.
-            Completion::Redis(_) if shard.diverged().is_some() => Err(RequestFailure::TimedOut),
+        let completion = completion?;
+        if matches!(completion, Completion::Redis(_)) {
+            self.serving_state(shard).check_shard_response()?;
+        }
+        match completion {
             Completion::Redis(RedisResponse {
                 body: ShardResponse::Transfer(response), ..
             }) => Ok(response),
@@ -315,15 +317,12 @@ impl Keyspace {
     /// The input for a request that has ended. Without a completion, the node has stopped.
     fn input_of(&self, pending: &Pending, completion: Option<Completion>) -> Input {
         let failure = match completion {
-            // A replica that differs may send a wrong response, although the effects are in the
-            // log.
-            Some(Completion::Redis(_))
-                if self.hosted.shards[pending.shard].group.diverged().is_some() =>
-            {
-                RequestFailure::TimedOut
-            }
             Some(Completion::Redis(RedisResponse { body, seen, .. })) => {
-                return Input::Response { call: pending.call, body, seen };
+                match self.serving_state(&self.hosted.shards[pending.shard]).check_shard_response()
+                {
+                    Ok(()) => return Input::Response { call: pending.call, body, seen },
+                    Err(failure) => failure,
+                }
             }
             Some(Completion::Failed(failure)) => failure,
             Some(Completion::Write(_) | Completion::ReadReady) => {
