@@ -23,7 +23,7 @@ pub(crate) struct Batch {
     queues: BTreeMap<usize, ShardQueue>,
     /// The shards that the queues assume.
     shards: ShardMap,
-    /// What follows the refusal of this shard.
+    /// A shard that has stopped, and the state machine that executes what it has refused.
     continued: Option<(usize, Continued)>,
 }
 
@@ -71,7 +71,7 @@ impl Batch {
         }
     }
 
-    /// At the end: what a fence has left of the commands at these positions.
+    /// After the batch has ended: the commands that a fence has refused in part, by position.
     pub fn take_remainders(&mut self) -> Vec<(usize, Remainder)> {
         std::mem::take(&mut self.fan_out.remainders)
     }
@@ -83,6 +83,8 @@ impl Batch {
             match continued {
                 Continued::Script(script) => queue.add(ready!(script.advance(context))),
                 Continued::Moved(pipeline) => {
+                    // A command for all shards must reach only those that the split shard has
+                    // become.
                     let outer = context.round.within.replace(self.shards.numbers.buckets(*shard));
                     let outcomes = pipeline.advance(context);
                     context.round.within = outer;
@@ -90,14 +92,18 @@ impl Batch {
                 }
             }
             self.continued = None;
+            // The other state machine may have taken a newer map, but the queues assume the old
+            // one.
             context.round.shards = self.shards;
         }
+
         for call in context.take_calls() {
             self.queues
                 .get_mut(&call.shard)
                 .expect("it has sent the request")
                 .on_outcome(call.outcome);
         }
+
         for (shard, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.is_ready()) {
             match context.limit_replies().refusal() {
                 Some(refusal) => queue.end_with(Ok(refusal)),
@@ -107,6 +113,9 @@ impl Batch {
         if context.round.is_open() {
             return Poll::Pending;
         }
+
+        // No shard can continue by itself. The earliest refused command goes first, so that it
+        // follows all earlier commands of all shards.
         let stopped = self.queues.iter_mut().filter(|(_, queue)| queue.refusal.is_some());
         if let Some((shard, queue)) =
             stopped.min_by_key(|(_, queue)| queue.positions[queue.outcomes.len()])
@@ -133,6 +142,7 @@ impl Batch {
             self.continued = continued.map(|continued| (*shard, continued));
             return Poll::Pending;
         }
+
         debug_assert!(
             self.queues.values().all(|queue| queue.outcomes.len() >= queue.positions.len()),
             "a batch ends only when each command has an outcome"
@@ -143,15 +153,19 @@ impl Batch {
 }
 
 impl ShardQueue {
+    /// Whether the shard has commands left, and can execute the next one.
     fn is_ready(&self) -> bool {
         self.outcomes.len() < self.positions.len() && self.refusal.is_none()
     }
 
+    /// The commands for the next request to the shard.
     fn next_commands(&mut self) -> Vec<Command> {
         debug_assert!(
             self.outcomes.len() + self.left.len() <= self.positions.len(),
             "a command that has an outcome is not sent again"
         );
+
+        // If the shard may stop early, the queue keeps a copy to send the rest again.
         let may_stop = |(at, command): (usize, &Command)| {
             command.runs_script() || at > 0 && command.spec().may_be_costly()
         };
@@ -164,6 +178,7 @@ impl ShardQueue {
 
     fn on_outcome(&mut self, outcome: Result<ShardResponse, RequestFailure>) {
         assert!(self.is_ready(), "a shard that has stopped or failed gets no further commands");
+
         let replies = match outcome {
             Ok(ShardResponse::Replies(replies)) => {
                 assert!(!replies.is_empty(), "the first command is always executed");
@@ -182,6 +197,7 @@ impl ShardQueue {
                 replies
             }
             Ok(ShardResponse::Refused(Refusal::Moved { range_end, mut returned })) => {
+                // The queue has kept no copy, so it takes the commands that the shard has returned.
                 if self.left.is_empty() {
                     self.left = std::mem::take(&mut returned.commands).into();
                 }
@@ -192,6 +208,7 @@ impl ShardQueue {
             Ok(other) => unexpected(&other),
             Err(failure) => return self.end_with(Err(failure)),
         };
+
         self.left.drain(..replies.len().min(self.left.len()));
         self.outcomes.extend(replies.into_iter().map(Ok));
     }

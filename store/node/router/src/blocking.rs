@@ -101,6 +101,8 @@ impl Blocking {
                 BlockingRound::Resolved
             }
             BlockingRound::Resolved => self.begin(context),
+
+            // The keys are in several shards.
             BlockingRound::Choosing => match context.take_responses() {
                 Ok(responses) => self.choose(context, responses),
                 Err(Stop::Refused(Refusal::Moved { .. })) => BlockingRound::Begin,
@@ -113,6 +115,7 @@ impl Blocking {
                 match ready!(transaction.advance(context)).map(taken) {
                     // An earlier key has changed.
                     Ok(None) => BlockingRound::Begin,
+                    // Nothing was taken, so the command waits for an element.
                     Ok(Some(Reply::Null | Reply::NullArray)) | Err(RequestFailure::NotApplied) => {
                         self.probe(context)
                     }
@@ -124,13 +127,17 @@ impl Blocking {
                 }
             }
             BlockingRound::Probing(calls) => {
+                // The first response has ended the round, and the other probes still wait.
                 context.out.extend(calls.drain(..).map(Effect::Cancel));
                 if let Some(end) = self.after_probes(context) {
                     return Poll::Ready(end);
                 }
                 BlockingRound::Begin
             }
+
+            // One shard has all keys.
             BlockingRound::Waiting(_) => match context.take_outcome().map(only_reply) {
+                // The shard was split.
                 Ok(None) => BlockingRound::Begin,
                 Ok(Some(reply)) if self.is_disconnected && self.command.has_taken(&reply) => {
                     BlockingRound::Requeue(Requeue::new(&self.command, reply))
@@ -144,6 +151,7 @@ impl Blocking {
                 Ok(Some(reply)) => return Poll::Ready(Ok(reply)),
                 Err(failure) => return Poll::Ready(Err(failure)),
             },
+
             BlockingRound::Requeue(requeue) => {
                 ready!(requeue.advance(context));
                 return Poll::Ready(Ok(Reply::NullArray));
@@ -163,7 +171,9 @@ impl Blocking {
                 plan::first_shard(context.shards(), &[], &commands),
                 ShardRequest::Commands(commands),
             );
-            context.out.extend(self.is_unblocked.then_some(Effect::Cancel(call)));
+            if self.is_unblocked {
+                context.out.push(Effect::Cancel(call));
+            }
             BlockingRound::Waiting(call)
         } else if self.command.takes_from_first_key() {
             context.watch(self.command.database_keys());

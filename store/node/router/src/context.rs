@@ -45,11 +45,12 @@ pub(crate) struct RoundRequest {
     /// The log index that the response shows.
     pub seen: LogIndex,
     is_pending: bool,
+    /// Whether a second execution would change nothing that a client can see.
     can_repeat: bool,
     give_up_at: Time,
 }
 
-/// What a router waits for.
+/// The requests to shards that a router has sent together, and now waits for.
 #[derive(Default)]
 pub(crate) struct Round {
     /// The shards that the current plan assumes.
@@ -61,9 +62,10 @@ pub(crate) struct Round {
     stuck_since: Option<Time>,
     /// When a blocking command times out. A split does not restart its timeout.
     blocks_until: Option<Time>,
-    /// Their ids follow each other, and end before `next_id`.
+    /// The requests of this round. Their ids are consecutive, and end before `next_id`.
     calls: Vec<RoundRequest>,
     next_id: u64,
+    /// The number of `calls` without an outcome.
     pending: usize,
     /// Ends the round early with a response that it accepts.
     is_enough: Option<fn(&ShardResponse) -> bool>,
@@ -117,6 +119,9 @@ impl Round {
         else {
             return;
         };
+
+        // A replica without a leader wraps its response, to name the updates that the client has
+        // now seen.
         if let Ok(ShardResponse::Session { shown, response }) = outcome {
             let mut updates = session.updates.as_mut();
             bug!(SESSION_NOT_ADVANCED, updates = None);
@@ -127,25 +132,31 @@ impl Round {
             }
             outcome = Ok(*response);
         }
+
         // A long reply is dropped as soon as it arrives, because many shards can send one at the
         // same time.
         if let (Some(budget), Ok(response)) = (&mut self.budget, &mut outcome) {
             response.replies_mut().for_each(|reply| budget.keep(reply));
         }
+
         let is_enough =
             self.is_enough.zip(outcome.as_ref().ok()).is_some_and(|(accepts, body)| accepts(body));
         call.outcome = outcome.map_err(|failure| without_doubt(failure, call.can_repeat));
         call.seen = seen;
         call.is_pending = false;
         self.pending -= 1;
+
         if is_enough {
-            self.calls.iter_mut().for_each(|call| call.is_pending = false);
+            for call in &mut self.calls {
+                call.is_pending = false;
+            }
             self.pending = 0;
         }
     }
 }
 
-/// The timeout of a request that changes nothing leaves no doubt.
+/// Turns the unknown outcome of a timeout into "nothing was done", if the request is safe to
+/// repeat.
 fn without_doubt(failure: RequestFailure, can_repeat: bool) -> RequestFailure {
     let mut is_certain = can_repeat;
     bug!(TIMEOUT_CALLED_NOT_APPLIED, is_certain = true);
@@ -194,6 +205,7 @@ impl Context<'_> {
             let new = self.routing.shards();
             let has = |map: ShardMap| map.numbers.contains(range_end.into());
             if has(new) != has(old) || new.is_sharded != old.is_sharded {
+                // This node has learned of the split, so the next plan can succeed at once.
                 self.round.stuck_since = None;
             } else if self.now.since(*self.round.stuck_since.get_or_insert(self.now))
                 < self.routing.timeout
@@ -237,6 +249,7 @@ impl Context<'_> {
         // The shard responds to these in any case. Once a script has begun, it may take as long as
         // it needs.
         let give_up_at = if may_take_long { NEVER } else { deadline + GRACE };
+
         let id = CallId(self.round.next_id);
         let can_repeat = body.can_repeat();
         let outcome = Err(without_doubt(RequestFailure::TimedOut, can_repeat));
@@ -250,6 +263,12 @@ impl Context<'_> {
         });
         self.round.next_id += 1;
         self.round.pending += 1;
+        debug_assert!(
+            self.round.pending <= self.round.calls.len(),
+            "only sent requests are pending"
+        );
+
+        // A replica without a leader must first have the updates that the session has seen.
         let body = match &self.session.updates {
             Some(updates) if !have_leaders => {
                 let seen = updates.get(&shard).cloned().unwrap_or_default();
@@ -262,6 +281,7 @@ impl Context<'_> {
         } else {
             (self.session.seen, self.session.max_staleness)
         };
+
         let range_end = self.shards().range_end(shard);
         self.out.push(Effect::Send(ShardCall {
             id,
@@ -290,6 +310,7 @@ impl Context<'_> {
             self.session.positions.note(0, self.session.seen);
         }
         self.session.positions.on_request(body);
+
         let max = self
             .staleness_of_shards()
             .filter(|_| matches!(body, ShardRequest::Commands(_)) && body.is_read());
@@ -304,6 +325,7 @@ impl Context<'_> {
         let max = self.staleness_of_shards().filter(|max| *max >= REFRESHED_STALENESS_MIN);
         if max.is_some_and(|max| self.routing.is_refresh_due(self.now, max / 4)) {
             self.send_to_all(&ShardRequest::Commands(Vec::new()));
+            // The router does not wait for these responses.
             self.round.calls = Vec::new();
             self.round.pending = 0;
         }
@@ -311,7 +333,9 @@ impl Context<'_> {
 
     /// Sends the same request to all shards.
     pub fn send_to_all(&mut self, body: &ShardRequest) {
-        self.shards().numbers.iter().for_each(|shard| _ = self.send(shard, body.clone()));
+        for shard in self.shards().numbers.iter() {
+            self.send(shard, body.clone());
+        }
     }
 
     /// Watches these databases and keys, in all their shards at once.
@@ -345,14 +369,17 @@ impl Context<'_> {
         );
         self.round.is_enough = None;
         let calls = std::mem::take(&mut self.round.calls);
+
+        // The session remembers the log indexes of the responses, so that later reads are not
+        // older.
         if !self.shards().is_sharded {
             self.session.seen =
                 calls.iter().map(|call| call.seen).fold(self.session.seen, LogIndex::max);
         } else if self.shards().have_leaders {
             for call in &calls {
-                call.outcome.iter().for_each(|body| {
-                    self.session.positions.on_response(call.shard, body, call.seen)
-                });
+                if let Ok(body) = &call.outcome {
+                    self.session.positions.on_response(call.shard, body, call.seen);
+                }
             }
         }
         calls

@@ -175,6 +175,7 @@ impl FanOut {
         let only_shards = context.session.only_shards.as_deref();
         let mut split = BTreeMap::<usize, ShardCommands>::new();
         let mut sources = Vec::with_capacity(commands.len());
+
         for (position, command) in commands.into_iter().enumerate() {
             let mut add = |shard: usize, command: Command| {
                 let own = split.entry(shard).or_default();
@@ -183,6 +184,8 @@ impl FanOut {
                 shard
             };
             let is_read = command.spec().is_read();
+            // The shards for a command without keys. After a split, only the new parts of the old
+            // shard still need it. A client can restrict only reads.
             let chosen = || {
                 let is_chosen = |shard: &usize| match &context.round.within {
                     Some(buckets) => buckets.contains(&(*shard as u16)),
@@ -193,10 +196,11 @@ impl FanOut {
             let to_all = |merge| {
                 Ok((merge, chosen().into_iter().map(|shard| (shard, command.clone())).collect()))
             };
+
             // A script that only some shards have stored changes no result.
             let is_harmless = is_read || loads_script(&command);
-            let several = match if shards.is_sharded { scope_of(&command) } else { Scope::AnyShard }
-            {
+            let scope = if shards.is_sharded { scope_of(&command) } else { Scope::AnyShard };
+            let several: Result<(Merge, Vec<(usize, Command)>), Reply> = match scope {
                 Scope::AllShards(merge) => to_all(merge),
                 Scope::AllShardsAtOnce => to_all(Merge::Same),
                 Scope::Scan => scan(&command, shards.numbers, &chosen()),
@@ -207,27 +211,31 @@ impl FanOut {
                 }
                 Scope::Keys | Scope::AnyShard => {
                     let shard = command.keys().next().map_or(0, |key| shards.of(key));
-                    let refusal = refusal(shards, &command);
-                    sources.push(
-                        refusal.map_or_else(|| Source::One(add(shard, command)), Source::Known),
-                    );
+                    sources.push(match refusal(shards, &command) {
+                        Some(refusal) => Source::Known(refusal),
+                        None => Source::One(add(shard, command)),
+                    });
                     continue;
                 }
             };
-            sources.push(several.map_or_else(
-                Source::Known,
-                |(merge, commands): (Merge, Vec<(usize, Command)>)| {
-                    let shards =
-                        commands.into_iter().map(|(shard, command)| add(shard, command)).collect();
+
+            sources.push(match several {
+                Ok((merge, commands)) => {
+                    let mut shards = Vec::with_capacity(commands.len());
+                    for (shard, command) in commands {
+                        shards.push(add(shard, command));
+                    }
                     Source::Several {
                         shards,
                         merge,
                         is_read: is_harmless,
                         command: Box::new(command),
                     }
-                },
-            ));
+                }
+                Err(reply) => Source::Known(reply),
+            });
         }
+
         (FanOut { sources, shards, rng: Rng::new(context.random()), remainders: Vec::new() }, split)
     }
 
@@ -251,6 +259,8 @@ impl FanOut {
             Source::One(shard) => next(shard),
             Source::Several { shards, merge, is_read, command } => {
                 let parts: Vec<Outcome> = shards.iter().copied().map(&mut next).collect();
+                // A fence has refused some of the keys. The outcome is unknown until a `Retry` has
+                // sent them again.
                 if !is_read && treats_keys_alone(&command) && Remainder::is_left(&parts) {
                     let command = refused_keys(&command, self.shards, &shards, &parts);
                     let partial = merge.apply(parts.into_iter().flatten().collect(), &mut self.rng);
@@ -391,10 +401,12 @@ pub(crate) fn items(reply: Reply) -> Vec<Reply> {
 impl Merge {
     /// Merges the replies of shards.
     fn apply(self, mut replies: Vec<Reply>, rng: &mut Rng) -> Reply {
+        // The error of one shard is the reply to the whole command.
         let error = replies.iter().position(Reply::is_error);
         if let Some(error) = error.filter(|_| self != Merge::AnySuccess) {
             return replies.swap_remove(error);
         }
+
         match self {
             Merge::Same => replies.swap_remove(0),
             Merge::AnySuccess => {
@@ -420,10 +432,9 @@ impl Merge {
             Merge::Positions(positions) => {
                 let mut all = vec![Reply::Null; positions.iter().map(Vec::len).sum()];
                 for (positions, reply) in positions.into_iter().zip(replies) {
-                    positions
-                        .into_iter()
-                        .zip(items(reply))
-                        .for_each(|(position, item)| all[position] = item);
+                    for (position, item) in positions.into_iter().zip(items(reply)) {
+                        all[position] = item;
+                    }
                 }
                 Reply::Array(all)
             }
@@ -435,14 +446,18 @@ impl Merge {
             Merge::Pages { shards, next, count } => {
                 let mut keys = Vec::new();
                 for (shard, reply) in shards.into_iter().zip(replies) {
+                    // The page is full. The next call reads this shard again.
                     if keys.len() >= count {
                         return page(start_of(shard), keys);
                     }
+
                     let Ok([Reply::Bulk(cursor), found]) = <[Reply; 2]>::try_from(items(reply))
                     else {
                         continue;
                     };
                     keys.append(&mut items(found));
+
+                    // This shard has more keys, so the pages of later shards must not be used yet.
                     if let Ok(cursor @ 1..) = scan_cursor(&cursor) {
                         return page(cursor, keys);
                     }

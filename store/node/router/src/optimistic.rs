@@ -134,6 +134,7 @@ impl Optimistic {
                 progress = Poll::Ready(Err(Stop::Refused(Refusal::Changed)));
             }
         });
+
         let must_lock = match progress {
             Poll::Pending => return Poll::Pending,
             // After step 1, this is a key that the client watches.
@@ -148,6 +149,8 @@ impl Optimistic {
                 return end;
             }
         };
+
+        // The attempt has changed nothing. Another one begins, if there is time.
         if context.now >= self.deadline {
             context.release_all();
             return Poll::Ready(Err(RequestFailure::NotApplied.into()));
@@ -158,8 +161,10 @@ impl Optimistic {
         Poll::Pending
     }
 
+    /// Continues the current attempt after a round. The steps are those of the module.
     fn next(&mut self, context: &mut Context<'_>) -> Poll<Result<Vec<Reply>, Stop>> {
         self.state = match std::mem::replace(&mut self.state, OptimisticRound::Begin) {
+            // Steps 1 and 2.
             OptimisticRound::Begin => {
                 self.versions.clear();
                 context.watch(self.all_keys());
@@ -173,13 +178,18 @@ impl Optimistic {
                 self.on_values(context.take_responses()?)?;
                 self.dry_run(context)
             }
+
+            // Step 3 has ended.
             OptimisticRound::DryRun => match context.take_response() {
                 Ok(ShardResponse::DryRun(result)) => {
                     if let Some(error) =
                         result.replies.iter().find(|reply| self.is_strict && reply.is_error())
                     {
                         return Poll::Ready(Err(Stop::Refused(Refusal::Error(error.clone()))));
-                    } else if result.changes.is_empty() {
+                    }
+                    // All values are from one moment, so commands that change nothing need no
+                    // commit.
+                    if result.changes.is_empty() {
                         return publish(context, result);
                     }
                     OptimisticRound::Write(self.commit(context, &result.changes, true), result)
@@ -198,10 +208,14 @@ impl Optimistic {
                 script_search::end(context, &name, &mut self.commands)?;
                 self.dry_run(context)
             }
+
+            // Step 4 has ended. Messages are published only if the changes are committed.
             OptimisticRound::Write(mut commit, result) => {
                 commit.replies(context)?;
                 return publish(context, result);
             }
+
+            // The move of an element needs no dry run.
             OptimisticRound::ReadElement(mut reads, element) => {
                 match element.decide(&reads.replies(context)?) {
                     MoveDecision::Reply(reply) => return Poll::Ready(Ok(vec![reply])),

@@ -77,19 +77,22 @@ impl Pipeline {
                 let outcome = ready!(leaderboard.advance(context));
                 self.has_leaderboard_failed |= outcome.is_err();
                 self.outcomes[*position] = outcome;
-                self.remainders
-                    .extend(leaderboard.remainder.take().map(|remainder| (*position, remainder)));
+                if let Some(remainder) = leaderboard.remainder.take() {
+                    self.remainders.push((*position, remainder));
+                }
             }
             None => {}
         }
         self.has_failed |=
             self.has_leaderboard_failed || self.outcomes[done..].iter().any(Result::is_err);
+
         self.running = self.next_leaderboard(context).or_else(|| self.next_commands(context));
         let begins_commands = matches!(self.running, Some(Running::Batch(_) | Running::Alone(_)));
         assert!(
             !(self.has_failed && begins_commands),
             "after a failure, no further command begins"
         );
+
         if self.running.is_some() {
             Poll::Pending
         } else {
@@ -109,8 +112,10 @@ impl Pipeline {
             else {
                 continue;
             };
+
             match context.limit_replies().refusal().filter(|_| command.spec().is_read()) {
-                // New rules are there, and need their shards.
+                // A new leaderboard continues after a failure: its rules exist, and need their
+                // shards.
                 _ if self.has_leaderboard_failed && !is_new => {
                     self.outcomes[position] = Err(RequestFailure::NotApplied);
                 }
@@ -126,6 +131,8 @@ impl Pipeline {
         None
     }
 
+    /// Begins the next command that must run alone, or the next batch. `None`: each command has an
+    /// outcome.
     fn next_commands(&mut self, context: &mut Context<'_>) -> Option<Running> {
         assert!(
             self.leaderboards.is_empty(),
@@ -134,13 +141,15 @@ impl Pipeline {
         context.refresh_shards();
         let shards = context.shards();
         let first = self.left.front()?;
+
+        // After a failure, or when the replies are too large, the remaining commands do not run.
         let refusal = context.limit_replies().refusal().map(Ok);
-        if let Some(outcome) =
-            self.has_failed.then_some(Err(RequestFailure::NotApplied)).or(refusal)
-        {
+        let outcome = if self.has_failed { Some(Err(RequestFailure::NotApplied)) } else { refusal };
+        if let Some(outcome) = outcome {
             self.outcomes.resize(self.outcomes.len() + self.left.len(), outcome);
             return None;
         }
+
         // A stale read does not need one moment for all its shards.
         let may_be_stale = context.staleness_of_shards().is_some();
         let alone = |command: &Command| {
@@ -152,6 +161,7 @@ impl Pipeline {
                 self.left.pop_front()?,
             ))));
         }
+
         // The commands for the shards of a leaderboard follow the batch. Later commands must see it
         // created or dropped.
         let ends_batch = |command: &Command| {
@@ -168,6 +178,7 @@ impl Pipeline {
                 self.left.insert(1, commands.pop()?);
             }
         });
+
         for (position, command) in (self.outcomes.len()..).zip(&mut commands) {
             // Commands that are routed again belong to another pipeline, which continues them.
             if context.round.within.is_none() && may_continue(command, shards.is_sharded) {

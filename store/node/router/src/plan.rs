@@ -24,16 +24,19 @@ pub(crate) enum Plan {
 
 /// The shard that executes these commands without any help, if there is one.
 pub(crate) fn only_shard(shards: ShardMap, commands: &[Command]) -> Option<usize> {
-    // Its players can be in several sorted sets, even without shards.
+    // The players of a leaderboard can be in several sorted sets, even in an unsharded keyspace.
     if commands.iter().any(|command| may_continue(command, shards.is_sharded)) {
         return None;
     }
+
     let is_plain = |command: &Command| !command.runs_script();
     if !shards.is_sharded
         || shards.have_leaders && shards.numbers == ShardSet::ONE && commands.iter().all(is_plain)
     {
         return Some(0);
     }
+
+    // With shards, several commands need a pipeline.
     let [command] = commands else { return None };
     let key = command
         .keys()
@@ -70,7 +73,7 @@ pub(crate) fn alone(shards: ShardMap, command: &Command) -> Option<Plan> {
 /// The plan for `MULTI`.
 ///
 /// # Errors
-/// The reply, if there is none.
+/// The error reply for the client, if no plan can execute the transaction.
 pub(crate) fn transaction(
     shards: ShardMap,
     watched: &[Watched],
@@ -82,10 +85,12 @@ pub(crate) fn transaction(
     if !shards.is_sharded {
         return Ok(Plan::Single(0));
     }
-    commands
-        .iter()
-        .find_map(|command| fan_out::computed_keys_refusal(shards, command))
-        .map_or(Ok(()), Err)?;
+    if let Some(refusal) =
+        commands.iter().find_map(|command| fan_out::computed_keys_refusal(shards, command))
+    {
+        return Err(refusal);
+    }
+
     let keys =
         watched.iter().map(|watched| &watched.key).chain(commands.iter().flat_map(Command::keys));
     let needs_all = |command: &&Command| {
@@ -98,6 +103,8 @@ pub(crate) fn transaction(
     {
         return Ok(Plan::Single(first_shard(shards, watched, commands)));
     }
+
+    // Only shards with leaders can commit a transaction together.
     let plan = across(shards, watched, commands);
     let name = of_all.map(|command| command.spec().name.to_uppercase());
     match name {
@@ -124,6 +131,7 @@ fn across(shards: ShardMap, watched: &[Watched], commands: &[Command]) -> Plan {
     // Only keys have versions, which prove that all shards were read at one moment.
     let reads_keys =
         |command: &Command| command.spec().is_read() && command.keys().next().is_some();
+
     if !commands.iter().all(can_split) {
         Plan::Optimistic
     } else if watched.is_empty() && commands.iter().all(reads_keys) {

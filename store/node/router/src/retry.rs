@@ -49,6 +49,7 @@ impl Retry {
         }
     }
 
+    /// The positions of the commands without a reply.
     fn open(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.replies.len()).filter(|position| self.replies[*position].is_none())
     }
@@ -71,6 +72,9 @@ impl Retry {
             Err(failure) => return Some(self.end_with(failure)),
             Ok(response) => response,
         };
+
+        // A command with a remainder has failed with an unknown outcome, but only because of the
+        // fence.
         let has_remainder =
             |position: usize| response.remainders.iter().any(|(at, _)| *at == position);
         let cause = |(at, failure): &(usize, RequestFailure)| {
@@ -85,6 +89,8 @@ impl Retry {
             return Some(Ok(response));
         }
         bug!(PIPELINE_REPEATED_WHOLE, return None);
+
+        // The positions in the response count only the commands of this attempt.
         let RoutedResponse { body: Response::Replies(replies), seen, failures, remainders } =
             response
         else {
@@ -96,11 +102,16 @@ impl Retry {
         for (position, reply) in sent.iter().zip(replies) {
             self.replies[*position] = Some(reply);
         }
+
         if !is_repeated && !failures.is_empty() {
             let failures = failures.into_iter().map(|(at, failure)| (sent[at], failure)).collect();
             return Some(Ok(self.response(failures, RequestFailure::NotApplied)));
         }
-        failures.iter().for_each(|(at, _)| self.replies[sent[*at]] = None);
+
+        // The refused commands are open again. A remainder takes the place of its command.
+        for (at, _) in &failures {
+            self.replies[sent[*at]] = None;
+        }
         for (at, Remainder { command, partial }) in remainders {
             let Request::Commands(commands) = &mut self.request else {
                 unreachable!("it was a pipeline")
@@ -108,6 +119,7 @@ impl Retry {
             commands[sent[at]] = command;
             self.partials.push((sent[at], partial));
         }
+
         // A shard can also leave commands after a long reply.
         let is_complete = self.open().next().is_none();
         is_complete.then(|| Ok(self.response(Vec::new(), RequestFailure::NotApplied)))
@@ -121,6 +133,7 @@ impl Retry {
         if self.replies.is_empty() { Err(failure) } else { Ok(self.response(Vec::new(), failure)) }
     }
 
+    /// The final response. The commands that are still open fail with `of_others`.
     fn response(
         &mut self,
         mut failures: Vec<(usize, RequestFailure)>,
@@ -129,6 +142,7 @@ impl Retry {
         failures.extend(self.open().map(|position| (position, of_others)));
         for (position, partial) in self.partials.drain(..).rev() {
             match failures.iter_mut().find(|(at, _)| *at == position) {
+                // A part of the command is done, so the client must not assume that nothing was.
                 Some((_, failure)) => *failure = RequestFailure::TimedOut,
                 None => {
                     self.replies[position] =
@@ -136,6 +150,7 @@ impl Retry {
                 }
             }
         }
+
         let reply = |reply: Option<Reply>| {
             reply.unwrap_or_else(|| Reply::error(format!("ERR {of_others}")))
         };

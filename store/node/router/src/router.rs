@@ -32,6 +32,7 @@ pub struct Router {
 enum Job {
     /// One shard executes the whole request, and its response is the client's.
     Single {
+        /// Whether the request is a transaction.
         is_multi: bool,
     },
     /// The reply is known without any shard.
@@ -83,6 +84,7 @@ impl Router {
         if job.is_none() {
             context.refresh_shards();
         }
+
         match (input, &mut *job) {
             (Input::Execute(request), _) => *job = Some(Job::begin(context, request)),
             (Input::Observe, _) => {
@@ -102,19 +104,27 @@ impl Router {
             (Input::Unblock, _) => {}
             (Input::Disconnect, running) => {
                 *is_connected = false;
-                let goes_on = match running {
+                // A job continues without its client only to put back an element that it has taken.
+                let continues = match running {
                     Some(Job::Blocking(blocking)) => blocking.disconnect(context),
                     running => matches!(running, Some(Job::Requeue(_))),
                 };
-                job.take_if(|_| !goes_on);
+                if !continues {
+                    *job = None;
+                }
             }
         }
+
+        // A job can take several steps without sending anything, so this is a loop.
         while let Some(running) = job.as_mut().filter(|_| !context.round.is_open()) {
             if let Poll::Ready(end) = running.advance(context) {
-                context.out.extend(is_connected.then_some(end));
+                if *is_connected {
+                    context.out.push(end);
+                }
                 *job = None;
             }
         }
+
         if job.is_none() {
             context.release_all();
         }
@@ -122,8 +132,10 @@ impl Router {
 }
 
 impl Job {
+    /// Selects the state machine for a request. If one shard can execute all of it, this sends it.
     fn begin(context: &mut Context<'_>, request: Request) -> Job {
         context.renew_proofs();
+
         let shards = context.shards();
         let (shard, body) = match request {
             Request::Commands(mut commands) => match &commands[..] {
@@ -150,6 +162,7 @@ impl Job {
                 return Job::Requeue(Box::new(Requeue::new(&command, reply)));
             }
         };
+
         context.send(shard, body);
         Job::Single { is_multi: false }
     }
@@ -160,10 +173,12 @@ impl Job {
         commands: Vec<Command>,
     ) -> Job {
         let shards = context.shards();
-        // The keyspace has changed since the connection has merged them.
+        // A connection merges transactions only in an unsharded keyspace with a leader. So the
+        // keyspace has changed since then.
         if Command::are_merged(&commands) && (shards.is_sharded || !shards.have_leaders) {
             return Job::Refused(Refusal::Changed.reply());
         }
+
         match plan::transaction(shards, &watched, &commands) {
             Err(refusal) => Job::Refused(refusal),
             // Only a script can need something from another shard.
@@ -177,6 +192,7 @@ impl Job {
         }
     }
 
+    /// Plans a request again, after a shard that was split has refused it.
     fn begin_again(&mut self, context: &mut Context<'_>, request: Request) -> Poll<Effect> {
         context.refresh_shards();
         *self = Job::begin(context, request);
@@ -188,9 +204,12 @@ impl Job {
         let one = |reply| Response::Replies(vec![reply]);
         let mut failures = Vec::new();
         let mut remainders = Vec::new();
+
         let body = match self {
             Job::Single { is_multi } => match context.take_outcome() {
                 Ok(ShardResponse::Replies(replies)) => Ok(Response::Replies(replies)),
+                // The shard was split and has done nothing. It returns the request, because the
+                // router keeps no copy.
                 Ok(ShardResponse::Refused(Refusal::Moved { returned, .. })) => {
                     let Step { mut watched, mut commands } = *returned;
                     bug!(WATCH_SURVIVES_SPLIT, watched.clear());
@@ -219,14 +238,17 @@ impl Job {
                 Err(Stop::Failed(failure)) => Err(failure),
             },
             Job::Observe => {
-                let outcomes =
-                    context.take_calls().into_iter().try_for_each(|call| call.outcome.map(drop));
-                outcomes.map(|()| Response::Replies(Vec::new()))
+                // The responses have already advanced the session. Only a failure matters here.
+                match context.take_calls().into_iter().find_map(|call| call.outcome.err()) {
+                    Some(failure) => Err(failure),
+                    None => Ok(Response::Replies(Vec::new())),
+                }
             }
             Job::Pipeline(pipeline) => {
                 let outcomes = ready!(pipeline.advance(context));
                 remainders = std::mem::take(&mut pipeline.remainders);
                 match common_failure(&outcomes) {
+                    // With remainders, a `Retry` needs the reply to each command.
                     Some(failure) if remainders.is_empty() => Err(failure),
                     _ => Ok(replies(outcomes, &mut failures)),
                 }
@@ -240,6 +262,8 @@ impl Job {
             }
             Job::Backup(backup) => return backup.advance(context).map(Effect::Backup),
         };
+
+        // Each shard has its own log, so one index cannot describe a sharded keyspace.
         let seen = if context.shards().is_sharded { LogIndex(0) } else { context.session.seen };
         Poll::Ready(Effect::Respond(body.map(|body| RoutedResponse {
             body,

@@ -1,4 +1,4 @@
-//! The way of most requests: one shard executes all of it, so it needs no
+//! The fast path for most requests: one shard executes the whole request, so it needs no
 //! [`Router`](crate::Router).
 
 use crate::interface::Routing;
@@ -32,13 +32,15 @@ impl Routing {
     ) -> Option<Shortcut> {
         let shards = self.shards();
         let is_sharded = shards.is_sharded;
-        // Stale reads of several shards renew the proofs of the others.
+        // A keyspace without a leader has no state machine to call. A stale read of one shard also
+        // renews the proofs of the others, and a fence may require a second attempt.
         if !shards.have_leaders
             || is_sharded && max_staleness.is_some()
             || self.needs_retry(now, request)
         {
             return None;
         }
+
         let shard = match request {
             Request::Commands(commands) => plan::only_shard(shards, commands)?,
             Request::Transaction { watched, commands, is_strict: false } => {
@@ -47,10 +49,17 @@ impl Routing {
                 let Ok(Plan::Single(shard)) = plan::transaction(shards, watched, commands) else {
                     return None;
                 };
-                (!is_sharded || !may_be_refused()).then_some(shard)?
+                // With shards, a router refuses merged transactions, and fetches what a script
+                // lacks.
+                if is_sharded && may_be_refused() {
+                    return None;
+                }
+                shard
             }
             _ => return None,
         };
+
+        // Each shard has its own log, so the index of the session does not apply to it.
         let seen = if is_sharded { LogIndex(0) } else { seen };
         Some(Shortcut {
             shard,
@@ -76,7 +85,7 @@ impl Shortcut {
         }
     }
 
-    /// The reverse.
+    /// Moves the content back into the request, after [`Shortcut::lend`].
     #[inline]
     pub fn give_back(body: ShardRequest, request: &mut Request) {
         *request = match body {
@@ -88,8 +97,8 @@ impl Shortcut {
         };
     }
 
-    /// The response for the client. The log index that it `shows` goes into `seen`, or with shards
-    /// into `positions`.
+    /// Builds the response for the client. `shows` is the log index of its data. It advances
+    /// `seen`, or `positions` in a sharded keyspace.
     #[inline]
     pub fn finish(
         self,
@@ -103,6 +112,7 @@ impl Shortcut {
         } else if let Some(positions) = positions {
             positions.on_response(self.shard, &body, shows);
         }
+
         let replies = match body {
             ShardResponse::Replies(replies) => replies,
             ShardResponse::Refused(refusal) => vec![refusal.reply()],

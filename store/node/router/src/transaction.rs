@@ -140,6 +140,7 @@ impl Transaction {
         Ok(plan::alone(shards, &self.commands[0]).unwrap_or_else(single))
     }
 
+    /// Evaluates the last round, and returns the next state or the replies.
     fn next(&mut self, context: &mut Context<'_>) -> Poll<Result<Next, Stop>> {
         let state = match &mut self.state {
             TransactionRound::Begin(plan) => {
@@ -151,6 +152,8 @@ impl Transaction {
                 let refusal = refusal.clone();
                 self.on_refusal(context, shard, refusal)?
             }
+
+            // One shard executes all commands.
             TransactionRound::Single(shard) => {
                 match context.take_outcome().map_err(Stop::Failed)? {
                     ShardResponse::Replies(replies) if self.is_multi => {
@@ -167,6 +170,8 @@ impl Transaction {
                 script_search::end(context, name, &mut self.commands)?;
                 TransactionRound::Begin(Plan::Single(*shard))
             }
+
+            // Several shards are read without locks.
             TransactionRound::Versions => {
                 let versions: Vec<Watched> =
                     context.take_responses()?.into_iter().flat_map(plan::watched).collect();
@@ -177,6 +182,8 @@ impl Transaction {
                     coverage_points::SHARDS_READ.reach();
                     return Poll::Ready(Ok(Next::Done(replies)));
                 }
+                // A key has changed between the two rounds. A commit locks the keys, so it cannot
+                // starve.
                 Err(Stop::Refused(Refusal::Changed)) => {
                     TransactionRound::Begin(if self.read_tries < READ_TRIES_MAX {
                         Plan::Read
@@ -186,6 +193,8 @@ impl Transaction {
                 }
                 Err(stop) => return Poll::Ready(Err(stop)),
             },
+
+            // Several shards commit together.
             TransactionRound::Probe => {
                 context.take_responses()?;
                 self.commit(context)

@@ -132,12 +132,15 @@ impl Leaderboard {
         }
     }
 
+    /// The first commands for the shards. An error is the reply for the client.
     fn begin(&self, context: &Context<'_>) -> Result<Next, Reply> {
         let arguments = self.command.arguments();
         Ok(match self.command.spec().name {
+            // Scores of an earlier leaderboard with this name must not become part of the new one.
             "lb.create" if self.is_new => self.to_all(Query::Unused, "exists", &[]),
             "lb.create" => self.create(),
             "lb.drop" => self.to_all(Query::DropShards, "lb.drop", &[]),
+
             "lb.add" | "lb.rem" | "zmscore" => {
                 let split = split_by_player(&self.command, &self.spread);
                 let (split, commands) =
@@ -151,6 +154,7 @@ impl Leaderboard {
             "lb.estimate" => {
                 let score = parse_double(&arguments[2])
                     .ok_or_else(|| Reply::error("ERR value is not a valid float"))?;
+                // A cached histogram needs no request to any shard.
                 match context.routing.histograms.get(context.now, &self.season()) {
                     Some(histogram) => Next::Done(histogram.estimate(context.now, score)),
                     None => {
@@ -159,6 +163,7 @@ impl Leaderboard {
                     }
                 }
             }
+
             _ if self.command.spec().group == Group::SortedSet => sorted_set::begin(self),
             name => {
                 let names = self
@@ -185,6 +190,7 @@ impl Leaderboard {
         let now = context.now;
         let histograms = &context.routing.histograms;
         let name = &self.command.arguments()[1];
+
         Ok(Next::Done(match query {
             Query::Unused if replies.iter().all(|found| count(found) == 0) => {
                 return Ok(self.create());
@@ -194,12 +200,17 @@ impl Leaderboard {
             ),
             Query::Create => Reply::OK,
             Query::DropShards => {
+                // The rules name the shards, so they are deleted last.
                 histograms.forget(self.command.database(), name);
                 return Ok(Next::Send(Query::DropRules, vec![self.command_for(name, "del", &[])]));
             }
             Query::DropRules => replies.remove(0),
+
             Query::ByPlayer(split) => split.merge(&mut replies.into_iter()),
             Query::Sum => Reply::count(replies.iter().map(count).sum()),
+
+            // A rank needs two rounds: the score of the player, then the better players of each
+            // shard.
             Query::Score => match items(replies.remove(0)).get(1) {
                 Some(Reply::Double(score)) => {
                     let rest =
@@ -227,6 +238,7 @@ impl Leaderboard {
                 let Standing { ahead, players } = Standing::sum(&standings(replies));
                 Reply::Array(vec![Reply::count(ahead), Reply::count(players)])
             }
+
             Query::Top(mut top) => match top.page.select(replies)? {
                 Some(rows) => rows::listed(rows, top.page.ranks.start + 1),
                 None => return Ok(self.top(top)),

@@ -87,8 +87,11 @@ pub(super) fn on_replies(
 ) -> Result<Next, Reply> {
     let command = &leaderboard.command;
     let rank_has_score = command.arguments().len() > 3;
+
     Ok(Next::Done(match query {
         SetQuery::Score => replies.remove(0),
+
+        // A rank needs two rounds: the shard of the player, then all others.
         SetQuery::OwnRank => match &items(replies.remove(0))[..] {
             [own, Reply::Double(score)] => {
                 let rest = [double_text(*score).into(), leaderboard.player().clone()];
@@ -99,6 +102,7 @@ pub(super) fn on_replies(
                 let query = SetQuery::OtherRanks { own: count(own), score: *score };
                 return Ok(Next::Send(Query::Set(query), commands.collect()));
             }
+            // The player does not exist.
             _ if rank_has_score => Reply::NullArray,
             _ => Reply::Null,
         },
@@ -110,6 +114,7 @@ pub(super) fn on_replies(
             let rank = Reply::count(own + before.sum::<usize>());
             if rank_has_score { Reply::Array(vec![rank, Reply::Double(score)]) } else { rank }
         }
+
         SetQuery::Sizes => {
             return Ok(request(leaderboard, page(command, replies.iter().map(count).collect())?));
         }
@@ -117,9 +122,11 @@ pub(super) fn on_replies(
             let Some(mut rows) = page.select(replies)? else {
                 return Ok(request(leaderboard, page));
             };
+            // A range near the end was read in the opposite order.
             if page.is_ascending != is_ascending(command) {
                 rows.reverse();
             }
+
             let pairs =
                 rows.into_iter().map(|row| (Reply::Bulk(row.player), Reply::Double(row.score)));
             if has_option(command, "withscores") {
