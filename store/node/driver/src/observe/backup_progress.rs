@@ -1,4 +1,4 @@
-//! How far the continuous backup of this node has come.
+//! The progress of the continuous backup on this node.
 
 use quorate_archive::Window;
 use quorate_types::GroupId;
@@ -6,22 +6,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Default, Debug)]
 pub struct BackupProgress {
-    /// What fails at the moment.
+    /// The current error, if the backup fails.
     pub error: Option<String>,
-    /// Says that a copy of the cluster writes to the bucket, if one does.
+    /// A message for operators, if a copy of this cluster writes to the same bucket.
     pub fork: Option<String>,
     /// The keyspaces that this node backs up shards of, by name.
     pub keyspaces: BTreeMap<String, KeyspaceProgress>,
-    /// Those of these shards of which a moment can be restored.
+    /// The shards that this node backs up and that can already be restored.
     pub archived: BTreeSet<GroupId>,
 }
 
+/// The progress of those shards of a keyspace that this node backs up.
 #[derive(Clone, Debug)]
 pub struct KeyspaceProgress {
     /// The number of these shards.
     pub shards: usize,
-    /// The moments that all of them have.
+    /// The periods to which all of them can be restored.
     pub windows: Vec<Window>,
-    /// Since when they should have had later moments, in milliseconds since 1970.
+    /// The time from which the backup of the slowest shard counts as behind, in milliseconds
+    /// since 1970.
     pub due_ms: i64,
 }

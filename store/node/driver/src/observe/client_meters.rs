@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// By default, a request that takes longer is slow.
 pub const SLOW_CALL: Duration = Duration::from_millis(300);
-/// For each of the two lists.
+/// The maximum length of each of the two lists of slow requests.
 const SLOW_REQUESTS_MAX: usize = 50;
 /// Further clients are not counted until the counts are taken.
 const CLIENTS_MAX: usize = 1024;
@@ -41,9 +41,11 @@ pub struct SlowRequest {
 
 pub struct ClientMeters {
     slow_call_us: AtomicU64,
-    /// Those that have waited, and those that were slow themselves. One of the second kind causes
-    /// many of the first.
+    /// The recent slow requests, newest first: at index 0 those that have waited, at index 1 those
+    /// whose execution was slow. One slow execution makes many others wait, which would push it out
+    /// of a common list.
     slow: Mutex<[VecDeque<SlowRequest>; 2]>,
+    /// The number of requests of each client.
     requests: Mutex<BTreeMap<Requester, u64>>,
 }
 
@@ -69,14 +71,15 @@ impl ClientMeters {
             .store(u64::try_from(limit.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Removes the oldest one of its kind if there are too many.
+    /// Records a slow request. If its list is full, the oldest one there is dropped.
     pub fn add_slow(&self, request: SlowRequest) {
         let recent = &mut self.slow.hold()[usize::from(request.cause == Cause::Execution)];
         recent.truncate(SLOW_REQUESTS_MAX - 1);
         recent.push_front(request);
     }
 
-    /// Up to `count` of each kind, newest first.
+    /// Up to `count` requests that have waited, and as many that were slow to execute, newest
+    /// first.
     pub fn slow_requests(&self, count: usize) -> Vec<SlowRequest> {
         let mut all: Vec<_> =
             self.slow.hold().iter().flat_map(|recent| recent.iter().take(count)).cloned().collect();

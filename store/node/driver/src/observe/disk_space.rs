@@ -81,7 +81,7 @@ impl DiskSpace {
         self.disks(|disks| disks.admit_delete(len_bytes))
     }
 
-    /// The tables have written the deletes so far.
+    /// The tables were flushed, so the free space now reflects all earlier deletes.
     pub fn on_flushed(&self) {
         if self.disks(|disks| disks.unflushed_bytes()) > 0 {
             self.check();
@@ -89,14 +89,16 @@ impl DiskSpace {
         }
     }
 
-    /// How large the log may become for other members, if it and the tables have these sizes now.
+    /// How much log this node may keep for members that are behind, given the current sizes of the
+    /// log and the tables.
     pub fn retention_limits(&self, log_len_bytes: u64, tables_len_bytes: u64) -> RetentionLimits {
         retention_limits(&self.options, *self.free.hold(), log_len_bytes, tables_len_bytes)
     }
 
-    /// Checks the disks again.
+    /// Measures the free space, and logs if the disk has become low or is no longer low.
     pub fn check(&self) {
         let Some(data_dir) = &self.data_dir else { return };
+
         // The log and the tables may each be on a disk of their own. If the free space is unknown,
         // nothing is rejected.
         let measure =
@@ -104,6 +106,7 @@ impl DiskSpace {
         let parts = DataDir::parts(data_dir).into_iter().filter_map(measure);
         let fullest = parts.min_by_key(|(free, _)| (!free.is_low(), free.len_bytes));
         *self.free.hold() = fullest.as_ref().map(|(free, _)| *free);
+
         let free_bytes = fullest.as_ref().map(|(free, _)| free.len_bytes);
         let low = fullest.filter(|(free, _)| free.is_low());
         let was_low = self.disks(|disks| {
@@ -111,6 +114,7 @@ impl DiskSpace {
             disks.on_measured(free_bytes, low.is_some());
             was_low
         });
+
         match (was_low, low) {
             (false, Some((_, part))) => tracing::error!(
                 path = %part.display(),

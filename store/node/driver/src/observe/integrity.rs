@@ -6,16 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 
-/// The passes of a node over its data, and what it has found.
+/// The progress and the findings of scrubbing. In one *pass*, a node reads all its data to find
+/// damage.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ScrubReport {
     /// As [`History::scrubbed`].
     pub last: Option<(u64, u64)>,
     /// How many bytes the current pass has read, if there is one.
     pub read_bytes: Option<u64>,
-    /// The last number that a pass was requested with, and the last one whose pass has ended. 0 for
-    /// none.
+    /// The number of the newest request for a pass. 0 if there was none.
     pub requested: u64,
+    /// The number of the newest request whose pass has ended. 0 if there is none.
     pub finished: u64,
     /// As [`History::damage`].
     pub damage: Vec<(u64, String)>,
@@ -27,6 +28,7 @@ pub struct ScrubReport {
 
 layout! { struct ScrubReport { last, read_bytes, requested, finished, damage, missing, error } }
 
+/// The known damage of the log and the tables of this node.
 #[derive(Default, Debug)]
 pub struct Integrity {
     /// Empty for a node in memory.
@@ -36,7 +38,8 @@ pub struct Integrity {
     pub next_batch: Arc<AtomicU64>,
     /// [`quorate_storage::Wal::has_damaged_segments`].
     pub has_damaged_segments: AtomicBool,
-    /// The damage of tables that this run has added to the report.
+    /// The descriptions of table damage that were added to `report` since the start, so that each
+    /// is added only once.
     pub noted: Mutex<BTreeSet<Arc<str>>>,
 }
 
@@ -47,7 +50,8 @@ impl Integrity {
         spaces.filter_map(|(space, detail)| Some((GroupId(space.parse().ok()?), detail))).collect()
     }
 
-    /// Lets the next start set the damaged tables of a keyspace aside. Returns whether it will.
+    /// Marks the damaged tables of a keyspace, so that the next start of the node moves them away.
+    /// Returns false if they have no known damage, or the mark cannot be written.
     pub fn give_up(&self, keyspace: GroupId) -> bool {
         let Some((engine, detail)) = self.engine.get().zip(self.damaged_tables().remove(&keyspace))
         else {

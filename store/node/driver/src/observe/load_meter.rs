@@ -18,6 +18,7 @@ impl LoadMeter {
         LoadMeter::sample_of(now, requests)
     }
 
+    /// Like [`LoadMeter::sample`], for requests that are not part of an input.
     pub fn sample_of(now: Time, requests: &[RedisRequest]) -> Option<Sample> {
         Sample::draw(&mut Rng::new(now.0), requests)
     }

@@ -36,18 +36,21 @@ pub struct Meters {
     round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
 }
 
-/// The requests to a shard. Responses, keys and usage are those of the whole keyspace, if this is
-/// its first shard.
+/// Counts the requests to one shard. `responses`, `keys` and `usage` are used only in the first
+/// shard, and cover the whole keyspace.
 #[derive(Default)]
 pub(crate) struct Activity {
+    /// The number of requests from the clients of this node.
     pub requests: AtomicU64,
-    /// Of the clients of all nodes, as far as this one executes them.
+    /// The load of the requests that this node executes, from the clients of any node.
     pub load: crate::observe::load_meter::LoadMeter,
     pub responses: OnceLock<Box<Responses>>,
+    /// A sample of the requested keys, each with the number of its shard.
     pub keys: Mutex<Vec<(u32, String)>>,
     pub usage: Usage,
 }
 
+/// The counters of the messages to and from each peer.
 #[derive(Default)]
 pub struct Traffic(Mutex<BTreeMap<NodeId, Arc<PeerTraffic>>>);
 

@@ -92,15 +92,18 @@ pub type StatusSource = Arc<dyn Fn() -> Bytes + Send + Sync>;
 #[derive(Default)]
 pub struct Monitoring {
     pub state: Mutex<Exchanged>,
-    /// Held during a survey.
+    /// Held during a survey, in which this node collects a [`RecoveryReport`] from each member.
     pub surveying: tokio::sync::Mutex<()>,
-    /// Changes with each message.
+    /// Wakes [`Monitoring::wait`] after a message has changed `state`.
     changed: watch::Sender<()>,
 }
 
+/// What this node has published, requested and received.
 #[derive(Default)]
 pub struct Exchanged {
+    /// The status of this node, and when it was published.
     pub own: Option<(Time, StatusSource)>,
+    /// The last status of each other member, and when it arrived.
     pub received: BTreeMap<NodeId, (Time, Bytes)>,
     /// The members that have not responded to the last request for their status.
     pub requested: BTreeSet<NodeId>,
@@ -112,8 +115,10 @@ pub struct Exchanged {
     pub survey: Option<(u64, BTreeMap<NodeId, RecoveryReport>)>,
 }
 
+/// The announced shutdown of another member.
 pub struct Shutdown {
     pub at: Time,
+    /// When the member has reported that it runs again.
     back_at: Option<Time>,
 }
 
@@ -121,9 +126,11 @@ impl Monitoring {
     /// Handles a message that needs no other part of the node. Returns the response.
     pub fn on_message(&self, now: Time, from: NodeId, message: Message) -> Option<Message> {
         let mut state = self.state.hold();
+
         match message {
             Message::StatusRequest => {
                 let own = state.own.clone().filter(|(at, _)| now.since(*at) < STATUS_LIFETIME);
+                // The source is code of a front end, so it must not run under this lock.
                 drop(state);
                 return Some(Message::Status {
                     status: own.map(|(_, source)| source()).unwrap_or_default(),
@@ -137,27 +144,31 @@ impl Monitoring {
                 state.requested.remove(&from);
                 state.received.insert(from, (now, status));
             }
-            Message::ShutdownNoted => _ = state.informed.insert(from),
+            Message::ShutdownNoted => {
+                state.informed.insert(from);
+            }
             Message::Running => {
                 state.requested.remove(&from);
-                state
-                    .shutdowns
-                    .entry(from)
-                    .and_modify(|shutdown| _ = shutdown.back_at.get_or_insert(now));
+                if let Some(shutdown) = state.shutdowns.get_mut(&from) {
+                    shutdown.back_at.get_or_insert(now);
+                }
             }
             Message::RecoveryReport { survey, report } => {
+                // A late report for an earlier survey is dropped.
                 if let Some((_, reports)) =
                     state.survey.as_mut().filter(|(current, _)| *current == survey)
                 {
                     reports.insert(from, report);
                 }
             }
+            // These need other parts of the node, so the executor handles them.
             Message::RecoverySurvey { .. }
             | Message::Recover { .. }
             | Message::Scrub { .. }
             | Message::HistoryRequest { .. }
             | Message::History { .. } => {}
         }
+
         drop(state);
         self.changed.send_replace(());
         None

@@ -36,7 +36,7 @@ impl Default for PeerClock {
 }
 
 impl PeerClock {
-    /// A message to the peer is sent `now`.
+    /// The timestamps for a message that is sent to the peer `now`.
     pub fn on_send(&self, now: Time) -> Sent {
         let receiver_time = match self.0.load(Ordering::Relaxed) {
             UNKNOWN => Time(0),

@@ -15,7 +15,7 @@ const CONNECT_TIME: Duration = Duration::from_secs(1);
 
 pub struct PeerMonitor {
     monitor: Mutex<Monitor>,
-    /// A copy of what the monitor knows, because each write reads it.
+    /// A copy of the flag in the monitor, so that each write can read it without the lock.
     is_disk_low: AtomicBool,
     /// For each executor, the peers to which one of its connections is closed.
     closed: Mutex<BTreeMap<usize, BTreeSet<NodeId>>>,
@@ -57,7 +57,8 @@ impl PeerMonitor {
         self.closed.hold().insert(executor, peers);
     }
 
-    /// The connections of all executors to these peers.
+    /// The state of the connection to each of these peers. It is open only if that of every
+    /// executor is.
     pub fn connections(
         &self,
         peers: impl Iterator<Item = NodeId>,

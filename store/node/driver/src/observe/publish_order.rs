@@ -12,7 +12,9 @@ const REORDERED_FOR: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub struct PublishOrder(Mutex<Option<Published>>);
 
+/// The last message that was admitted.
 struct Published {
+    /// The node whose connection has delivered it: the peer itself, or a relay.
     neighbor: NodeId,
     /// On the clock of the peer, which starts again after a restart.
     sent_at: Time,

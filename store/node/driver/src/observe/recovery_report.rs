@@ -16,7 +16,8 @@ pub struct RecoveryReport {
     pub groups: BTreeMap<GroupId, GroupReport>,
     /// The number of keys in each shard.
     pub keys: BTreeMap<GroupId, u64>,
-    /// Only on request, and only for shards that this node leads or that have no leader.
+    /// The prepared transactions. They are listed only on request, and only for shards that this
+    /// node leads or that have no leader.
     pub prepared: BTreeMap<GroupId, Vec<PreparedTransaction>>,
     /// As [`quorate_control::Report::archived`].
     pub archived: BTreeSet<GroupId>,
@@ -30,7 +31,7 @@ pub struct RecoveryReport {
 pub struct PreparedTransaction {
     /// The number of the shard that decides.
     pub coordinator: usize,
-    /// The first ones, with escapes and shortened.
+    /// Its first keys, escaped and shortened.
     pub keys: Vec<String>,
 }
 

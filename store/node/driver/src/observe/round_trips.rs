@@ -17,14 +17,14 @@ use std::time::Duration;
 
 /// A peer that is silent for longer has failed, or this node is no longer the leader.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(5);
-/// The number of heartbeats without one.
+/// The round of a heartbeat that confirms no reads.
 const UNNUMBERED: u64 = 0;
 
-/// For each peer and group, the last numbered heartbeat and the first unanswered one without a
-/// number.
 #[derive(Default)]
 pub struct RoundTrips {
+    /// For each peer and group: the number of the last numbered heartbeat, and when it was sent.
     under_way: BTreeMap<(NodeId, GroupId), (u64, Time)>,
+    /// For each peer and group: when the first unanswered heartbeat without a number was sent.
     unanswered: BTreeMap<(NodeId, GroupId), Time>,
     histograms: BTreeMap<NodeId, Arc<Histogram>>,
 }
@@ -56,6 +56,7 @@ impl RoundTrips {
     ) {
         let PeerMessage::Raft(message) = message else { return };
         let Body::HeartbeatReply { round } = message.body else { return };
+
         if round == UNNUMBERED {
             if let Some(sent_at) = self.unanswered.remove(&(from, group)) {
                 meters.pressure.round_trip.note(now.since(sent_at));

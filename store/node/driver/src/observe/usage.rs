@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 pub(crate) const NS_PER_S: u64 = 1_000_000_000;
-/// Clients may use the requests of this time at once.
+/// Clients may send the quota of this much time in one burst.
 const BURST_NS: u64 = NS_PER_S;
 
 /// What the clients of a keyspace use on this node.
@@ -13,17 +13,19 @@ const BURST_NS: u64 = NS_PER_S;
 pub(crate) struct Usage {
     requests: Schedule,
     session_requests: Schedule,
+    /// Paces the responses to refused requests.
     pub refusals: Schedule,
     pub connections: Arc<AtomicU32>,
 }
 
-/// The time until which earlier work has used up a rate, in ns.
+/// A rate limiter. Each piece of work books a share of time. The value is the end of the booked
+/// time, in ns.
 #[derive(Default)]
 pub(crate) struct Schedule(AtomicU64);
 
 impl Schedule {
-    /// Adds work that takes `cost_ns`, unless more than `ahead_max_ns` are used up already. Returns
-    /// how much that is.
+    /// Books `cost_ns`, and returns how far ahead of `now_ns` the time was booked before. If that
+    /// is `ahead_max_ns` or more, it books nothing and returns `None`.
     pub fn add(&self, now_ns: u64, cost_ns: u64, ahead_max_ns: u64) -> Option<u64> {
         let add = |until: u64| (until < now_ns + ahead_max_ns).then(|| until.max(now_ns) + cost_ns);
         let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
@@ -40,7 +42,10 @@ impl Usage {
     /// Counts requests for a quota of `rate` per second.
     pub fn add_requests(&self, now: Time, rate: u32, requests: usize) -> Result<(), OverQuota> {
         let cost_ns = (requests as u64).saturating_mul(NS_PER_S) / u64::from(rate);
-        self.requests.add(now.0, cost_ns, BURST_NS).map(drop).ok_or(OverQuota::Requests(rate))
+        match self.requests.add(now.0, cost_ns, BURST_NS) {
+            Some(_) => Ok(()),
+            None => Err(OverQuota::Requests(rate)),
+        }
     }
 
     /// Counts a request that opens or closes a session. The quota allows `rate` sessions per
@@ -49,12 +54,13 @@ impl Usage {
         let cost_ns = NS_PER_S / u64::from(rate) / 2;
         // A client that could open a session can also close it.
         let burst_ns = if closes { 3 * BURST_NS } else { BURST_NS };
-        self.session_requests
-            .add(now.0, cost_ns, burst_ns)
-            .map(drop)
-            .ok_or(OverQuota::Requests(rate))
+        match self.session_requests.add(now.0, cost_ns, burst_ns) {
+            Some(_) => Ok(()),
+            None => Err(OverQuota::Requests(rate)),
+        }
     }
 
+    /// The declaration has changed, and may have another quota.
     pub fn on_declared(&self) {
         self.requests.reset();
         self.session_requests.reset();

@@ -63,6 +63,7 @@ fn window(elapsed: Duration) -> u64 {
     2 + elapsed.as_secs() / WINDOW.as_secs()
 }
 
+/// The longest recent wait for each thing that a request can wait for.
 pub struct Pressure {
     start: Instant,
     /// Writing a batch to the log and syncing it.

@@ -77,9 +77,9 @@ impl Handle {
         self.inner.registry.load().declarations.clone()
     }
 
-    /// Grows whenever the declarations on this node change. Reading it costs next to nothing, so a
-    /// caller can keep what it has derived from them, and compare this for each request. Read it
-    /// before the declarations.
+    /// A counter that grows whenever the declarations on this node change. It is cheap to read, so
+    /// a caller can cache what it derives from them, and compare the counter for each request. Read
+    /// it before the declarations.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.inner.generation.load(Ordering::SeqCst)
@@ -127,7 +127,7 @@ impl Handle {
         hosted.map(|hosted| Keyspace::new(&self.inner, hosted)).collect::<Vec<_>>().into_iter()
     }
 
-    /// One of [`Handle::hosted_keyspaces`].
+    /// The keyspace with this id, even if it serves no clients.
     #[must_use]
     pub fn hosted_keyspace(&self, id: GroupId) -> Option<Keyspace> {
         Some(Keyspace::new(&self.inner, self.inner.registry.load().keyspaces.get(&id)?))
@@ -158,27 +158,24 @@ impl Handle {
     }
 
     /// Waits until this node serves all changes of the catalog that were made before, at least the
-    /// first keyspaces of a new cluster. Returns the list with that catalog.
+    /// first keyspaces of a new cluster. Returns the cluster metadata with that catalog.
     ///
     /// # Errors
     /// [`RequestFailure`], at the latest after the time limit of a request.
     pub async fn sync_catalog(&self) -> Result<Arc<ClusterMetadata>, RequestFailure> {
         let default = self.default_keyspace();
         let deadline = Instant::now() + self.timing().request_timeout();
-        let wanted = default
-            .view(Freshness::Linearizable, RequestOptions::default())
-            .await?
-            .members()
-            .catalog
-            .version
-            .max(1);
+        let view = default.view(Freshness::Linearizable, RequestOptions::default()).await?;
+        // Version 0 is the catalog of a new cluster, before it has its first keyspaces.
+        let wanted = view.members().catalog.version.max(1);
+        drop(view);
+
         if self.declarations().version() < wanted {
             let mut generations = self.generations();
             let is_served = generations.wait_for(|_| self.declarations().version() >= wanted);
-            timeout_at(deadline, is_served)
-                .await
-                .map(drop)
-                .map_err(|_| RequestFailure::NotApplied)?;
+            if timeout_at(deadline, is_served).await.is_err() {
+                return Err(RequestFailure::NotApplied);
+            }
         }
         Ok(default.local_view().members().clone())
     }
@@ -213,43 +210,58 @@ impl Handle {
         user: &str,
     ) -> Result<Changed, ChangeError> {
         self.sync_catalog().await?;
+        // Repeating the creation of an existing keyspace needs no space.
         if self.disk_is_low() && self.keyspace(&keyspace.name).is_none() {
             return Err(ChangeError::DiskIsLow);
         }
+
         let create = || self.change_keyspace(|_| Ok(Change::Create { keyspace: keyspace.clone() }));
         let changed = match create().await {
-            // The job that is creating it may be the same one.
+            // If a job is already creating it with the same declaration, this call joins that job.
             Err(ChangeError::Refused(
                 ChangeRefusal::NeedsJob { .. } | ChangeRefusal::BeingCreated { .. },
             )) => {
-                let id =
-                    self.start_job(Task::Create { declaration: keyspace.encoded() }, user).await?;
-                let job = self
-                    .wait_for_job(id, CREATION_TIMEOUT)
-                    .await
-                    .ok_or(ChangeError::JobRunning(id))?;
-                match job.phase {
-                    Phase::Done => create().await?,
-                    Phase::Failed => return Err(ChangeError::JobFailed(job.progress.note)),
-                    Phase::Canceled => {
-                        return Err(ChangeError::JobFailed(format!("job {id} was canceled")));
-                    }
-                    _ => return Err(ChangeError::JobRunning(id)),
-                }
+                self.create_with_job(keyspace, user).await?;
+                // The keyspace exists now, so this only waits for the members and reports them.
+                create().await?
             }
             other => other?,
         };
-        let deadline = Instant::now() + self.timing().request_timeout();
-        let created = self.keyspace(&keyspace.name);
-        for shard in created.iter().flat_map(Keyspace::shards) {
-            let mut status = shard.status();
-            let _ = timeout_at(
-                deadline,
-                status.wait_for(|status| status.role.is_none() || status.leader.is_some()),
-            )
-            .await;
-        }
+
+        self.await_leaders(&keyspace.name).await;
         Ok(changed)
+    }
+
+    /// Starts or finds the job that creates a keyspace, and waits until it is done.
+    async fn create_with_job(
+        &self,
+        keyspace: &declaration::Keyspace,
+        user: &str,
+    ) -> Result<(), ChangeError> {
+        let id = self.start_job(Task::Create { declaration: keyspace.encoded() }, user).await?;
+        tracing::debug!(keyspace = keyspace.name, job = %id, "a creation waits for its job");
+
+        let job =
+            self.wait_for_job(id, CREATION_TIMEOUT).await.ok_or(ChangeError::JobRunning(id))?;
+        match job.phase {
+            Phase::Done => Ok(()),
+            Phase::Failed => Err(ChangeError::JobFailed(job.progress.note)),
+            Phase::Canceled => Err(ChangeError::JobFailed(format!("job {id} was canceled"))),
+            _ => Err(ChangeError::JobRunning(id)),
+        }
+    }
+
+    /// Waits until each shard of a keyspace that needs a leader has one, but no longer than a
+    /// request may take.
+    async fn await_leaders(&self, name: &str) {
+        let deadline = Instant::now() + self.timing().request_timeout();
+        let Some(keyspace) = self.keyspace(name) else { return };
+        for shard in keyspace.shards() {
+            let mut status = shard.status();
+            let is_ready =
+                status.wait_for(|status| status.role.is_none() || status.leader.is_some());
+            let _ = timeout_at(deadline, is_ready).await;
+        }
     }
 
     /// Makes the change that `change` derives from the newest declarations. It is called again if
@@ -262,6 +274,8 @@ impl Handle {
         &self,
         change: impl Fn(&Declarations) -> Result<Change, ChangeRefusal>,
     ) -> Result<Changed, ChangeError> {
+        // Adding shards can break the name of a leaderboard. The plan cannot check that, because it
+        // does not see the keys.
         if let Ok(Change::Alter { keyspace }) = change(&self.declarations())
             && let Some(was) = self
                 .keyspace(&keyspace.name)
@@ -273,6 +287,7 @@ impl Handle {
             let name = incompatible.key.escape_ascii().to_string();
             return Err(ChangeError::BreaksLeaderboard { name, number: incompatible.database });
         }
+
         let plan = |cluster: &Cluster<'_>| {
             let declarations =
                 Declarations::of_catalog(&cluster.metadata.catalog).map_err(ChangeRefusal::from)?;
@@ -284,6 +299,8 @@ impl Handle {
         };
         let ((id, forbids_writes), version) = self.propose(plan).await?;
         let list = self.await_members(version).await;
+
+        // Leaders that lack the new catalog refuse writes too, once the fence is in their log.
         let declarations = Declarations::of_catalog(&list.catalog).map_err(ChangeRefusal::from)?;
         if forbids_writes
             // This node may not have put the change in force yet.
@@ -292,6 +309,7 @@ impl Handle {
         {
             self.fence(keyspace).await?;
         }
+
         let behind =
             list.unconfirmed(version).map(|member| list.present[&member].name.clone()).collect();
         Ok(Changed { id, version, behind, awaited: awaited_members(&list, id) })
@@ -308,17 +326,20 @@ impl Handle {
         // Concurrent changes would refuse each other.
         let turn = timeout_at(deadline, self.inner.changing.lock()).await;
         let _turn = turn.map_err(|_| RequestFailure::Overloaded)?;
+
         loop {
             let view = default.view(Freshness::Linearizable, RequestOptions::default()).await?;
             let version = view.members().catalog.version;
             let (result, change) =
                 self.with_cluster(view.members().clone(), |cluster| plan(cluster))?;
             let Some(change) = change else { return Ok((result, version)) };
+
             match default.execute_own(change.into()).await? {
                 Ok(()) => return Ok((result, version + 1)),
+                // Another node has changed the catalog first, or the cluster is still forming.
                 Err(Refusal::Members(
                     MemberRefusal::CatalogChanged | MemberRefusal::NotBootstrapped,
-                )) => {}
+                )) => tracing::debug!(version, "a change of the catalog is planned again"),
                 Err(refusal) => return Err(ChangeError::Log(refusal)),
             }
             if Instant::now() >= deadline {
@@ -346,8 +367,8 @@ impl Handle {
 }
 
 impl Keyspace {
-    /// Executes a change of the list that the node makes itself. It does not count as a request of
-    /// a client.
+    /// Executes a change of the cluster metadata that the node makes itself. It does not count as a
+    /// request of a client.
     ///
     /// # Errors
     /// [`RequestFailure`].

@@ -17,6 +17,8 @@ impl Handle {
     /// [`TableError::Full`] if the disk has no space for a merge. No data is lost.
     pub async fn defragment(&self) -> Result<(), TableError> {
         let turn = self.inner.shared.defragmenting.clone().lock_owned().await;
+
+        // A merge frees only rows that are deleted, and machines delete their history in steps.
         let mut tables = Vec::new();
         for keyspace in self.hosted_keyspaces() {
             let group = &keyspace.first_shard().group;
@@ -28,13 +30,14 @@ impl Handle {
             // The shards of a keyspace share their tables.
             tables.push(group.persist_handle());
         }
+
         let (sender, done) = oneshot::channel();
         let defragment = move || {
             let _ = sender.send(tables.iter().try_for_each(|tables| tables.defragment()));
             drop(turn);
         };
         let failed = |detail: String| TableError::Io { detail: detail.into() };
-        // A runtime would wait for a blocking task before the process can end.
+        // This is a thread and not a blocking task, which would delay the end of the process.
         let thread = std::thread::Builder::new().name("defragment".to_owned()).spawn(defragment);
         thread.map_err(|source| failed(format!("cannot start a thread: {source}")))?;
         done.await.map_err(|_| failed("the thread that defragments has panicked".to_owned()))?

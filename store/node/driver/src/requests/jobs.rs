@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The pause before a fence is sent again to a leader that does not know its catalog yet.
 const FENCE_PAUSE: Duration = Duration::from_millis(5);
-/// How many keys a [`IncompatibleKeys`] names.
+/// The maximum number of examples in [`IncompatibleKeys`].
 const INCOMPATIBLE_KEYS_SHOWN: usize = 20;
 
 /// The keys of a keyspace that another kind of keyspace cannot hold.
@@ -55,8 +55,8 @@ impl Handle {
         Ok(())
     }
 
-    /// Carries out a request of the command that sends the data of a load. Returns why its attempt
-    /// must end, if so.
+    /// Handles a request of the client that sends the data of a load job. Returns a [`Stop`] if the
+    /// client must end its attempt.
     ///
     /// # Errors
     /// [`ChangeError`], only for requests that can be repeated.
@@ -73,19 +73,18 @@ impl Handle {
                 });
             return Ok(proposed.await?.0);
         }
-        Ok(
-            match self
-                .with_cluster(self.metadata(), |cluster| jobs::plan_feed(cluster, id, request))
-            {
-                Ok(FeedPlan::Deliver(delivery)) => self.deliver(delivery).await.err(),
-                Ok(FeedPlan::Report(command)) => {
-                    self.default_keyspace().execute_own(command).await.map(|_| None)?
-                }
-                other => other.err(),
-            },
-        )
+
+        match self.with_cluster(self.metadata(), |cluster| jobs::plan_feed(cluster, id, request)) {
+            Ok(FeedPlan::Deliver(delivery)) => Ok(self.deliver(delivery).await.err()),
+            Ok(FeedPlan::Report(command)) => {
+                let _ = self.default_keyspace().execute_own(command).await?;
+                Ok(None)
+            }
+            other => Ok(other.err()),
+        }
     }
 
+    /// Runs a [`Delivery`], which sends a part of the data of a load job to its shards.
     async fn deliver(&self, mut delivery: Delivery) -> Result<(), Stop> {
         let clock = &self.inner.clock;
         let mut calls = FuturesUnordered::new();
@@ -97,6 +96,7 @@ impl Handle {
                 };
                 calls.push(async move { (call, self.work(work).await) });
             }
+
             let pause = delivery
                 .next_deadline()
                 .map_or(self.timing().request_timeout(), |at| clock.until(at));
@@ -114,12 +114,13 @@ impl Handle {
         let is_running = || self.metadata().jobs.get(&id).is_some_and(|job| !job.phase.has_ended());
         let ended = async { while is_running() && changes.changed().await.is_ok() {} };
         let _ = timeout(wait, ended).await;
+
         let metadata = self.metadata();
         let job = metadata.jobs.get(&id)?.clone();
         if job.phase.has_ended()
             && self.unix_s() <= job.advanced_s + self.timing().request_timeout().as_secs()
         {
-            // Whoever sees the end of a job expects its result on every node.
+            // A client that sees the end of a recent job expects its result on every node.
             self.await_members(metadata.catalog.version).await;
         }
         Some(job)
@@ -137,6 +138,7 @@ impl Handle {
             let logged = hosted.execute_traced(fence, RequestOptions::default()).await;
             return logged.map(drop).map_err(|_| RequestFailure::TimedOut);
         }
+
         let deadline = Instant::now() + self.timing().request_timeout();
         for shard in keyspace.shards() {
             let request = TransferRequest::Fence { version: keyspace.gate.version };
@@ -170,6 +172,7 @@ impl Keyspace {
         if target.has_leader && !target.is_sharded {
             return Ok(found);
         }
+
         for shard in self.shards() {
             let mut next = Some(Cursor::default());
             while let Some(from) = next {
@@ -181,6 +184,8 @@ impl Keyspace {
                     return Err(RequestFailure::NotApplied);
                 };
                 next = rest;
+
+                // What is in all shards counts only once.
                 obstacles
                     .retain(|incompatible| shard.number() == 0 || !incompatible.is_in_all_shards());
                 found.count += obstacles.len() as u64;

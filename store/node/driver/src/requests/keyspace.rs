@@ -18,7 +18,8 @@ use tokio::sync::watch;
 
 /// A request fails here this long after its deadline, if the node has not completed it.
 const GRACE: Duration = Duration::from_millis(500);
-/// The pause before a write that a job holds is proposed again.
+/// A job can refuse writes for a while with [`Refusal::Held`]. They are proposed again after this
+/// pause.
 const HELD_PAUSE: Duration = Duration::from_millis(100);
 
 /// A whole keyspace on a running node. What concerns only one of its shards, such as the leader, is
@@ -30,13 +31,14 @@ const HELD_PAUSE: Duration = Duration::from_millis(100);
 pub struct Keyspace {
     pub(crate) node: Arc<HandleInner>,
     pub(crate) hosted: Arc<Hosted>,
-    /// Whether requests reach it although it serves no clients.
+    /// Whether a job uses this value. Its requests pass even if the keyspace is retired.
     pub(crate) is_for_job: bool,
 }
 
+/// The options of a request for etcd keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RequestOptions {
-    /// Time limit from now on; `None` uses the default of the node.
+    /// The time limit from now on. The request timeout of the node is its default and its maximum.
     pub timeout: Option<Duration>,
     /// Fails immediately if there is no known leader.
     pub require_leader: bool,
@@ -49,7 +51,7 @@ pub struct RequestOptions {
 pub enum Freshness {
     /// Includes all writes that were acknowledged before the read.
     Linearizable,
-    /// May be older than that by at most this time.
+    /// Includes all writes that were acknowledged at least this long before the read.
     Within(Duration),
     /// Includes this log index, which the session of the client has seen.
     Session(LogIndex),
@@ -80,21 +82,22 @@ impl Keyspace {
         let _ = self.node.generations.subscribe().wait_for(|_| self.is_retired()).await;
     }
 
-    /// The keyspace that serves its clients now, if a conversion has replaced it.
+    /// The keyspace that has replaced this one in a conversion, if there is one.
     #[must_use]
     pub fn successor(&self) -> Option<Keyspace> {
         let named = Handle { inner: self.node.clone() }.keyspace(self.name())?;
         (named.id() != self.id() && named.lineage() == self.lineage()).then_some(named)
     }
 
-    /// Identifies it for subscribers. Unlike the id, it stays the same in a conversion.
+    /// Identifies the keyspace for Pub/Sub subscribers. Unlike the id, it stays the same in a
+    /// conversion.
     #[must_use]
     pub fn lineage(&self) -> GroupId {
         self.first_shard().group.declaration.load().lineage()
     }
 
-    /// Whether its shards refuse all requests because of a job. All writes before that are in the
-    /// result of the job.
+    /// Whether a job has closed the keyspace, so that its shards refuse all requests. The result of
+    /// the job contains all earlier writes.
     pub(crate) fn is_fenced(&self) -> bool {
         self.first_shard().group.declaration.load().gate.stage.is_closed()
     }
@@ -207,17 +210,21 @@ impl Keyspace {
         self.first_shard().group.slow_watchers()
     }
 
+    /// When a request that begins now times out.
     pub(crate) fn deadline(&self, options: RequestOptions) -> Time {
         let timeout = options.timeout.unwrap_or_else(|| self.node.config.timing.request_timeout());
         self.node.clock.now() + timeout.min(self.node.config.timing.request_timeout())
     }
 
+    /// Fails if this node must not begin a request to `shard`. Nothing was done then.
     pub(crate) fn check_serving(&self, shard: &ShardHandle) -> Result<(), RequestFailure> {
         if shard.group.diverged().is_some() {
             Err(RequestFailure::Corrupt)
         } else if self.is_retired() && !self.is_for_job {
             Err(if self.is_fenced() { RequestFailure::Fenced } else { RequestFailure::NoKeyspace })
         } else if self.node.shared.is_leaving() {
+            // The other members no longer respond to a removed node. Its clients must use another
+            // one.
             Err(RequestFailure::NoLeader)
         } else {
             Ok(())
@@ -236,8 +243,8 @@ impl Keyspace {
         ServingState { has_diverged: shard.diverged().is_some(), is_deleted: self.is_deleted() }
     }
 
-    /// Executes a command once, and waits for the outcome. The command must have passed
-    /// [`quorate_kv::validate`]. The node sets the id and the trace of the envelope.
+    /// Executes an etcd command at most once, and waits for the outcome. The command must have
+    /// passed [`quorate_kv::validate`]. The node sets the id and the trace of the envelope.
     ///
     /// # Errors
     /// [`RequestFailure`], which says whether the command may have been executed.
@@ -253,6 +260,7 @@ impl Keyspace {
         response
     }
 
+    /// Like [`Keyspace::execute`], but starts no span: the envelope already has its trace context.
     pub(crate) async fn execute_traced(
         &self,
         mut envelope: Envelope,
@@ -262,6 +270,7 @@ impl Keyspace {
         if self.local_view().awaits_revision_floor() {
             envelope.unix_ms = Some(self.node.clock.unix().0);
         }
+
         // Only during a job can a write be held, so only then is it copied.
         while self.first_shard().group.declaration.load().gate.stage.destination().is_some() {
             let response = self.propose_once(envelope.clone(), options, deadline).await?;
@@ -275,6 +284,8 @@ impl Keyspace {
         self.propose_once(envelope, options, deadline).await
     }
 
+    /// Sends a write to the executor of the shard, and waits until it is applied here or has
+    /// failed.
     async fn propose_once(
         &self,
         mut envelope: Envelope,
@@ -284,14 +295,18 @@ impl Keyspace {
         let shard = self.first_shard();
         self.check_serving(shard)?;
         shard.group.declaration.load().admit(&mut envelope)?;
+
+        // The id of the proposal contains the number of the waiter, so the apply thread finds it.
         let (waiting, completion) = self.node.shared.waiters.register();
         envelope.id = ProposalId { origin: self.node.me, sequence: waiting.sequence };
         let write = WriteRequest { envelope, deadline, require_leader: options.require_leader };
         shard.inbox.request(Event::Write(shard.group.id, write, self.node.clock.now()))?;
+
         match self.wait(completion, deadline).await? {
             Completion::Write(response) => {
                 self.serving_state(shard).check_shard_response()?;
                 match response.outcome {
+                    // The keyspace has stopped accepting writes, but this node did not know yet.
                     Err(Refusal::Fenced) => Err(RequestFailure::ReadOnly),
                     _ => Ok(response),
                 }
@@ -314,6 +329,7 @@ impl Keyspace {
         options: RequestOptions,
     ) -> Result<Arc<View>, RequestFailure> {
         self.check_serving(self.first_shard())?;
+
         match freshness {
             // Lost tables look like an empty keyspace.
             _ if self.first_shard().group.status.borrow().damage
@@ -352,16 +368,18 @@ impl Keyspace {
     ) -> Result<(), RequestFailure> {
         let traced = self.begin_step(options);
         let deadline = self.deadline(options);
-        let (waiting, end) = self.node.shared.waiters.register();
+        let (waiting, completion) = self.node.shared.waiters.register();
         let sequence = waiting.sequence;
         let require_leader = options.require_leader;
         let read = ReadRequest { sequence, deadline, require_leader, max_staleness };
         let requested_at = self.node.clock.now();
         shard.inbox.request(Event::Read(shard.group.id, read))?;
-        let end = self.wait(end, deadline).await;
+
+        let completion = self.wait(completion, deadline).await;
         self.node.shared.meters.read_confirmed(self.node.clock.now().since(requested_at));
-        self.end_step(options, "read index", traced, end.as_ref().err().copied());
-        match end? {
+        self.end_step(options, "read index", traced, completion.as_ref().err().copied());
+
+        match completion? {
             Completion::ReadReady => Ok(()),
             Completion::Failed(failure) => Err(failure),
             Completion::Write(_) | Completion::Redis(_) => {
@@ -370,6 +388,7 @@ impl Keyspace {
         }
     }
 
+    /// The newest view, as soon as it includes the log index `at_least`.
     async fn view_at(
         &self,
         at_least: LogIndex,
@@ -379,6 +398,7 @@ impl Keyspace {
         if view.applied().0 >= at_least {
             return Ok(view);
         }
+
         let wait = self.node.clock.until(self.deadline(options));
         let mut applied = self.first_shard().group.applied.subscribe();
         match tokio::time::timeout(wait, applied.wait_for(|applied| *applied >= at_least)).await {
@@ -394,6 +414,7 @@ impl Keyspace {
         Some((tracer.child(parent), Instant::now()))
     }
 
+    /// Ends the span of [`Keyspace::begin_step`], if there is one.
     fn end_step(
         &self,
         options: RequestOptions,
@@ -408,6 +429,9 @@ impl Keyspace {
         }
     }
 
+    /// Waits for the completion of a request. The node normally fails a late request itself, and
+    /// knows whether it was executed. If it has not done so after [`GRACE`], the outcome is
+    /// unknown.
     pub(crate) async fn wait(
         &self,
         completion: tokio::sync::oneshot::Receiver<Completion>,
@@ -416,14 +440,21 @@ impl Keyspace {
         let wait = self.node.clock.until(deadline) + GRACE;
         match tokio::time::timeout(wait, completion).await {
             Ok(Ok(completion)) => Ok(completion),
+            // The node drops all waiters when it stops or is removed.
             Ok(Err(_)) => Err(RequestFailure::Stopped),
-            Err(_) => Err(RequestFailure::TimedOut),
+            Err(_) => {
+                tracing::debug!(keyspace = self.name(), "a request was not completed in time");
+                Err(RequestFailure::TimedOut)
+            }
         }
     }
 
+    /// Opens a stream for watches of etcd keys. It ends when the keyspace is retired.
     #[must_use]
     pub fn watch(&self) -> WatchStream {
         let stream = WatchStream::open(self.hosted.shards[0].clone());
+        // Retiring ends only the streams that are open at that moment, so this is checked
+        // afterward.
         if self.is_retired() {
             stream.end();
         }

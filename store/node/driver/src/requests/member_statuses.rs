@@ -1,4 +1,5 @@
-//! The interface to [`monitoring`](crate::observe::monitoring), for front ends.
+//! Lets front ends exchange statuses with the other members, and announce a shutdown. The messages
+//! are in [`monitoring`](crate::observe::monitoring).
 
 use crate::observe::monitoring::{Message, STATUS_LIFETIME, StatusSource};
 use crate::runtime::handle::Handle;
@@ -29,8 +30,10 @@ impl Handle {
         let others: BTreeSet<NodeId> = self.member_health().into_keys().collect();
         let late = std::mem::replace(&mut monitoring.state.hold().requested, others.clone());
         awaited.retain(|id| !late.contains(id));
+
         self.send_to(&others, Message::StatusRequest);
         monitoring.wait(STATUS_TIMEOUT, |state| state.requested.is_disjoint(&awaited)).await;
+
         let now = self.inner.clock.now();
         let state = monitoring.state.hold();
         let is_usable =
@@ -46,12 +49,13 @@ impl Handle {
         if has_failed || std::mem::replace(&mut monitoring.state.hold().is_shutting_down, true) {
             return;
         }
+
         self.send_to(&self.member_health().into_keys().collect(), Message::ShuttingDown);
         let awaited = self.responding_members();
         monitoring.wait(SHUTDOWN_TIMEOUT, |state| state.informed.is_superset(&awaited)).await;
     }
 
-    /// How long ago members have announced their shutdown, unless they are back.
+    /// The members that have announced a shutdown and are not back, with the time since then.
     #[must_use]
     pub fn member_shutdowns(&self) -> BTreeMap<NodeId, Duration> {
         let now = self.inner.clock.now();
@@ -59,11 +63,13 @@ impl Handle {
         state.shutdowns.iter().map(|(id, shutdown)| (*id, now.since(shutdown.at))).collect()
     }
 
+    /// The other members that the failure detector does not suspect.
     pub(crate) fn responding_members(&self) -> BTreeSet<NodeId> {
         let liveness = self.liveness();
         self.member_health().into_keys().filter(|id| liveness.responds(*id)).collect()
     }
 
+    /// Sends a message through the executor of the default keyspace. It may be lost.
     pub(crate) fn send_to(&self, members: &BTreeSet<NodeId>, message: Message) {
         let message = PeerMessage::from(message);
         let messages = members.iter().map(|to| (*to, DEFAULT_GROUP, message.clone())).collect();

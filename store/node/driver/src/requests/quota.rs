@@ -7,7 +7,7 @@
 //! **Idea:** refusals are paced, too. The client waits for its refusal, so it sends less.
 //!
 //! **Source:** the generic cell rate algorithm (ITU-T I.371). A batch is admitted as a whole and
-//! paid afterwards, so a pipeline can be longer than the quota.
+//! delays later requests by its size, so a pipeline can be longer than the quota.
 
 use crate::observe::usage::{NS_PER_S, Usage};
 use crate::requests::keyspace::Keyspace;
@@ -34,7 +34,7 @@ impl Drop for Permit {
     }
 }
 
-/// The keyspaces that one connection has used.
+/// The keyspaces that one connection has used. It counts for their quotas until this is dropped.
 #[derive(Debug, Default)]
 pub struct ConnectionPermits(Vec<Permit>);
 
@@ -48,8 +48,9 @@ impl ConnectionPermits {
 }
 
 impl Keyspace {
+    /// The counters of the whole keyspace, which its first shard holds.
     fn usage(&self) -> &Usage {
-        &self.hosted.shards[0].group.activity.usage
+        &self.first_shard().group.activity.usage
     }
 
     /// Counts requests of a client, and its connection if that is new to this keyspace.
@@ -64,14 +65,20 @@ impl Keyspace {
         let keyspace = self.id();
         let usage = self.usage();
         let declared = self.first_shard().group.declaration.load();
+
         if !connection.contains(keyspace) {
             let max = declared.quota_connections.map_or(u32::MAX, u32::from);
-            let more = |open| (open < max).then_some(open + 1);
-            let entered =
-                usage.connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
-            entered.map_err(|_| OverQuota::Connections(max))?;
+            let one_more = |open| (open < max).then_some(open + 1);
+            if usage
+                .connections
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more)
+                .is_err()
+            {
+                return Err(OverQuota::Connections(max));
+            }
             connection.0.push(Permit { keyspace, connections: usage.connections.clone() });
         }
+
         let Some(rate) = declared.quota_requests_per_s.filter(|_| requests > 0).map(u32::from)
         else {
             return Ok(());
@@ -79,9 +86,9 @@ impl Keyspace {
         usage.add_requests(self.node.clock.now(), rate, requests)
     }
 
-    /// Counts a request that opens or closes a session for numbered writes. These have a quota of
-    /// their own, with one session for each other request. Otherwise, opening a session could take
-    /// the turn of its only write.
+    /// Counts a request that opens or closes a session for numbered writes. These have a separate
+    /// quota, which allows as many sessions as the normal one allows requests. With a shared quota,
+    /// opening a session could use up what its only write needs.
     ///
     /// # Errors
     /// As [`Keyspace::admit`].
@@ -99,7 +106,7 @@ impl Keyspace {
         self.usage().add_session_request(self.node.clock.now(), rate, closes)
     }
 
-    /// Waits until a client should learn that its requests were over a quota.
+    /// Delays the refusal of requests that were over a quota, for at most a second.
     pub async fn pace_refusal(&self, requests: usize) {
         // The commands of a pipeline are much cheaper to refuse than single ones.
         let cost_ns = REFUSAL_INTERVAL_NS * (1 + requests as u64 / 16);

@@ -1,8 +1,8 @@
 //! Watch streams for front ends.
 //!
 //! The requests on a stream go to the apply thread, which also has other work. So each stream has a
-//! limit for the size of its requests that the hub has not processed yet. At the limit, the front
-//! end waits, and further requests of the client stay in its connection.
+//! limit for the size of its requests that the state machine has not processed yet. At the limit,
+//! the front end waits, and further requests of the client stay in its connection.
 
 use crate::runtime::apply_thread::ApplyJob;
 use crate::runtime::shard_handle::ShardHandle;
@@ -16,6 +16,7 @@ const REQUESTS_LEN_BYTES: u32 = 256 << 10;
 /// The size of a request without its keys.
 const REQUEST_LEN_BYTES: usize = 128;
 
+/// A stream of a client, which can carry many watches.
 pub struct WatchStream {
     /// Sends requests. Other tasks can use it.
     pub sender: WatchSender,
@@ -31,6 +32,7 @@ impl WatchStream {
         WatchStream { sender, messages }
     }
 
+    /// Lets [`WatchStream::next`] return `None` after the messages that have already arrived.
     pub(crate) fn end(&self) {
         self.sender.shard.group.close_stream(self.sender.stream);
     }
@@ -47,7 +49,7 @@ impl WatchStream {
 pub struct WatchSender {
     stream: StreamId,
     shard: Arc<ShardHandle>,
-    /// The free space for requests. It is released after the hub has processed them.
+    /// The free space for requests. It is released after the state machine has processed them.
     capacity: Arc<Semaphore>,
 }
 
@@ -90,6 +92,7 @@ impl Drop for WatchSender {
     }
 }
 
+/// How much of the capacity of its stream a request uses.
 fn permit_len_bytes(request: &WatchRequest) -> u32 {
     let keys = match request {
         WatchRequest::Create(spec) => spec.range.key.len() + spec.range.end.len(),

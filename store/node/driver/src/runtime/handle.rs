@@ -33,6 +33,7 @@ pub struct Handle {
     pub(crate) inner: Arc<HandleInner>,
 }
 
+/// The state behind all copies of a [`Handle`].
 pub(crate) struct HandleInner {
     pub config: NodeConfig,
     pub cluster: ClusterId,
@@ -88,7 +89,7 @@ impl HandleInner {
         }
     }
 
-    /// The registry was replaced.
+    /// Announces that the registry was replaced.
     pub fn publish_generation(&self) {
         self.generations.send_replace(self.generation.fetch_add(1, Ordering::SeqCst) + 1);
     }
@@ -211,7 +212,7 @@ impl Handle {
         self.unix_ms().max(0).unsigned_abs() / 1000
     }
 
-    /// The same in milliseconds.
+    /// The Unix time in milliseconds, by the clocks of most members.
     #[must_use]
     pub fn unix_ms(&self) -> i64 {
         let now = self.inner.clock.now();

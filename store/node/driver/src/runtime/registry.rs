@@ -18,15 +18,17 @@ pub(crate) struct Registry {
     pub shards: BTreeMap<GroupId, Arc<ShardHandle>>,
 }
 
-/// A keyspace under one name.
+/// The part of a [`Keyspace`](crate::Keyspace) that all its copies share. It is replaced when the
+/// keyspace begins to serve or gets another name.
 pub(crate) struct Hosted {
     pub name: String,
     pub shards: ByShard<Arc<ShardHandle>>,
     /// What its routers share.
     pub routing: Arc<Routing>,
-    /// For the machines, which must not own each other.
+    /// The inboxes of `shards`. State machines reach each other through these, because a
+    /// [`ShardHandle`] would let them own each other.
     pub inboxes: ByShard<Inbox>,
-    /// Whether the name does not belong to this keyspace, or no longer does. This never ends.
+    /// Whether the name does not belong to this keyspace, or no longer does. It is never reset.
     is_retired: AtomicBool,
 }
 
@@ -49,7 +51,9 @@ impl Hosted {
     /// Refuses all further requests, and ends the watch streams.
     pub fn retire(&self) {
         if !self.is_retired.swap(true, Ordering::SeqCst) {
-            self.shards.iter().for_each(|shard| shard.group.close_streams());
+            for shard in self.shards.iter() {
+                shard.group.close_streams();
+            }
         }
     }
 }

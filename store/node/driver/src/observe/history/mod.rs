@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// The time between two samples.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// One hour.
+/// The maximum number of samples of a node, which is one hour.
 const SAMPLES_MAX: usize = 3600;
 const OWN_LEN_MAX_BYTES: usize = 4 << 20;
 const OTHERS_LEN_MAX_BYTES: usize = 32 << 20;
@@ -99,7 +99,7 @@ impl History {
         own.push(sample.unix_s, encoded.into(), OWN_LEN_MAX_BYTES);
     }
 
-    /// The samples after `after_s`, for another member.
+    /// The encoded samples of this node after `after_s`, as many as fit into one message.
     pub(crate) fn response(&self, after_s: u64) -> Bytes {
         let own = self.own.hold();
         let mut samples = Vec::new();

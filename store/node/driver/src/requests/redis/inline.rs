@@ -1,20 +1,21 @@
 //! Executes a request on the thread of its client, if one shard of this node can do that at once
 //! (ADR 54).
 //!
-//! Most reads end in [`Keyspace::begin_redis`], which needs no future.
+//! Most reads end in [`Keyspace::begin_redis`], which needs no future. A write is executed there
+//! too, but its response waits for a *ticket*, which ends when the effects are committed or lost.
 
 use crate::requests::keyspace::Keyspace;
 use crate::runtime::apply_thread::InlineResponse;
 use crate::runtime::tickets;
 use crate::runtime::turns;
-
 use quorate_node::{Origin, RedisRequest};
 use quorate_redis_data::{Request, Response, ShardResponse};
 use quorate_router::{RoutedResponse, ShardPositions, Shortcut};
 use quorate_types::{LogIndex, NO_WAITER, RequestFailure, Time};
 use std::time::{Duration, Instant};
 
-/// What a session requires, as in [`RedisOptions`](super::RedisOptions).
+/// How fresh a response must be for a session. The fields are those of
+/// [`RedisOptions`](super::RedisOptions).
 #[derive(Debug)]
 pub struct SessionPosition<'a> {
     /// The node raises it to what a response shows.
@@ -27,21 +28,25 @@ pub struct SessionPosition<'a> {
 #[derive(Debug)]
 pub struct Pending {
     pub(super) arrived_at: Instant,
-    /// When it had its turn. Its timeout counts from then.
+    /// When its keyspace was allowed to use this thread. Its timeout counts from then.
     pub(super) begun_at: Time,
     progress: Progress,
 }
 
+/// Why a request has no response yet.
 #[derive(Debug)]
 enum Progress {
+    /// Nothing was done: its keyspace has used up its [turn](turns) on this thread.
     AwaitsTurn,
+    /// It was executed. Its response must wait for the outcome of its ticket.
     Held(tickets::Outcome, Shortcut, ShardResponse),
+    /// Nothing was done: it cannot run inline.
     NeedsRouter,
 }
 
 impl Keyspace {
-    /// Begins a request that has just arrived, and leaves it unchanged. Returns its response and
-    /// how long that took.
+    /// Tries to execute a request that has just arrived, without waiting. Returns its response and
+    /// how long that took. `request` has the same content afterward.
     ///
     /// # Errors
     /// [`Pending`] if the request must wait.
@@ -58,10 +63,12 @@ impl Keyspace {
         if turns::must_wait(self.id(), arrived_at) {
             return Err(pending(Progress::AwaitsTurn));
         }
+
         let response = self.execute_inline(begun_at, request, session).map_err(pending)?;
         Ok((response, arrived_at.elapsed()))
     }
 
+    /// Executes a request in the state machine of its shard, on this thread.
     #[inline]
     fn execute_inline(
         &self,
@@ -74,12 +81,15 @@ impl Keyspace {
         else {
             return Err(Progress::NeedsRouter);
         };
+
+        // During a reload, requests and cancellations go through the group, and this request must
+        // not overtake them. If the shard does not serve, the router reports that.
         let shard = &self.hosted.shards[shortcut.shard];
-        // During a reload, requests and cancellations pass the group. This request must not
-        // overtake them.
         if shard.group.is_reloading() || self.check_serving(shard).is_err() {
             return Err(Progress::NeedsRouter);
         }
+
+        // The commands move into the call and back, so they are not copied.
         let mut call = RedisRequest {
             origin: Origin::Here(NO_WAITER),
             body: Shortcut::lend(request),
@@ -91,10 +101,13 @@ impl Keyspace {
         };
         let response = shard.apply.execute_inline(now, &mut call);
         Shortcut::give_back(call.body, request);
+
+        // Without a response, the router counts the request.
         let commands = request.commands();
         if response.is_some() {
             self.count_load(shortcut.shard, commands.len(), |at| commands[at].first_key());
         }
+
         match response {
             Some(InlineResponse::Ready(response)) => {
                 Ok(shortcut.finish(response.body, response.seen, seen, positions))
@@ -106,8 +119,8 @@ impl Keyspace {
         }
     }
 
-    /// Waits for the turn and the ticket of a request. `None`: nothing was done, and it needs a
-    /// router.
+    /// Continues a pending request: waits for its turn, executes it, and waits for its ticket.
+    /// Returns `None` if it has changed nothing, and a router must execute it.
     pub(super) async fn finish_inline(
         &self,
         pending: &mut Pending,
@@ -126,6 +139,7 @@ impl Keyspace {
                 Err(progress) => pending.progress = progress,
             }
         }
+
         let Progress::Held(outcome, shortcut, body) =
             std::mem::replace(&mut pending.progress, Progress::NeedsRouter)
         else {
@@ -133,9 +147,13 @@ impl Keyspace {
         };
         let outcome = *outcome.wait().await;
         let outcome = self.serving_state(&self.hosted.shards[shortcut.shard]).check_ticket(outcome);
-        Some(outcome.resolve(request.commands(), body)?.map(|response| {
-            let body = shortcut.finish(response.body, response.seen, seen, positions);
-            RoutedResponse { seen: *seen, ..RoutedResponse::new(body) }
-        }))
+
+        // A request whose entry was lost is repeated, and so is a read with an unknown outcome.
+        let response = match outcome.resolve(request.commands(), body)? {
+            Ok(response) => response,
+            Err(failure) => return Some(Err(failure)),
+        };
+        let body = shortcut.finish(response.body, response.seen, seen, positions);
+        Some(Ok(RoutedResponse { seen: *seen, ..RoutedResponse::new(body) }))
     }
 }

@@ -1,7 +1,12 @@
 //! Requests of Redis clients.
 //!
-//! A [router](quorate_router) decides which shards get them. This module runs it, and reports the
-//! state of the data.
+//! A request takes the first of these ways that is possible:
+//! 1. `inline`: one shard on this node executes it at once, on the thread of the caller.
+//! 2. `routed`: a [router](quorate_router) decides which shards get it. This is the only way in a
+//!    keyspace without a leader. If a job may switch the keyspace meanwhile, a [`Retry`] repeats
+//!    what the old shards refuse.
+//!
+//! This module also reports the state of the Redis data.
 
 mod inline;
 mod routed;
@@ -38,7 +43,8 @@ pub struct RedisOptions<'a> {
     /// The log position that the client's session has [seen](RoutedResponse::seen). With a leader,
     /// the response is not older.
     pub seen: LogIndex,
-    /// The same for each shard with a leader. The node adds what the response shows.
+    /// Replaces `seen` in a sharded keyspace with leaders: one position for each shard. The node
+    /// advances them to what the response shows.
     pub positions: Option<&'a mut ShardPositions>,
     /// The maximum staleness of reads, if the client requests one. Ignored by keyspaces without a
     /// leader.
@@ -53,7 +59,8 @@ pub struct RedisOptions<'a> {
     pub unblocked: Option<oneshot::Receiver<()>>,
     /// Restricts `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` to these shards.
     pub only_shards: Option<Vec<usize>>,
-    /// The node adds how long shards with a leader have executed the request, without any wait.
+    /// An output: the node adds the time that shards with a leader have spent executing the
+    /// request. Time in queues and waits for commits does not count.
     pub executed: Duration,
 }
 
@@ -108,7 +115,7 @@ impl Keyspace {
         self.execute_redis_timed(request, &mut options).await.0
     }
 
-    /// The same, and how long it took.
+    /// Like [`Keyspace::execute_redis`], but also returns how long the request took.
     pub async fn execute_redis_timed(
         &self,
         mut request: Request,
@@ -142,6 +149,7 @@ impl Keyspace {
         (response, pending.arrived_at.elapsed())
     }
 
+    /// Runs one router for a request. If a fence refuses the request, it is not repeated.
     async fn execute_once(
         &self,
         now: Time,
@@ -153,14 +161,17 @@ impl Keyspace {
             // The shards refuse it, too. But a pipeline would have reached several of them.
             return Err(RequestFailure::ReadOnly);
         }
+
         let response = self.route_request(now, router::Input::Execute(request), options).await?;
-        // The router has got no response from a shard that had diverged: see `input_of`.
+
+        // `input_of` has already withheld the responses of diverged shards from the router.
         let state = ServingState { has_diverged: false, is_deleted: self.is_deleted() };
         state.check_routed_response(kind, &response)?;
         Ok(response)
     }
 
-    /// Repeats what a fence refuses: here, or in the keyspace that replaces this one.
+    /// Executes a request while a job may fence the keyspace. Refused commands are repeated: in
+    /// this keyspace, or in the one that replaces it.
     async fn execute_across_fences(
         &self,
         request: Request,
@@ -170,17 +181,30 @@ impl Keyspace {
         let mut retry = Retry::new(request);
         let mut current = self.clone();
         let mut refused_until = None;
+
         let outcome = loop {
             let attempt = current.execute_once(clock.now(), retry.request(), options).await;
             if let Some(outcome) = retry.on_outcome(attempt) {
                 break outcome;
-            } else if clock.now()
-                >= *refused_until.get_or_insert(self.deadline(RequestOptions::default()))
-            {
+            }
+
+            // The time limit starts at the first refusal, because a blocking command may have
+            // waited for any time before it.
+            let now = clock.now();
+            if now >= *refused_until.get_or_insert(self.deadline(RequestOptions::default())) {
+                tracing::debug!(
+                    keyspace = self.name(),
+                    "a fence has refused a request until its timeout"
+                );
                 break retry.end_with(RequestFailure::Fenced);
             }
+
             let _ = tokio::time::timeout(Retry::PAUSE, current.retired()).await;
             if let Some(successor) = current.successor() {
+                tracing::debug!(
+                    keyspace = self.name(),
+                    "a request continues in the converted keyspace"
+                );
                 current = successor;
                 // What the session has seen says nothing about the new logs.
                 let RedisOptions { max_staleness, quorum, unblocked, .. } = std::mem::take(options);
@@ -191,11 +215,14 @@ impl Keyspace {
                 }
             }
         };
+
         if current.id() == self.id() {
             return outcome;
         }
+
         if current.level() == Level::Sequential {
-            // The session cannot remember this write. So this node gets it before the next read.
+            // The session has no position in the new log, so it cannot demand this write in its
+            // next read. Instead, this node applies the write before it responds.
             let _ = current
                 .confirm(current.first_shard(), Duration::ZERO, RequestOptions::default())
                 .await;
@@ -203,6 +230,7 @@ impl Keyspace {
         outcome.map(|response| RoutedResponse { seen: LogIndex(0), ..response })
     }
 
+    /// Runs a router until it responds. The router works on the session in `options`.
     async fn route_request(
         &self,
         now: Time,
@@ -216,10 +244,12 @@ impl Keyspace {
             updates: options.updates.as_deref().cloned(),
             only_shards: options.only_shards.clone(),
         };
+
         let mut routed = Routed::new(self, session, options.quorum, options.unblocked.take());
         let Effect::Respond(response) = routed.run(now, input).await else {
             unreachable!("a request is no backup")
         };
+
         options.unblocked = routed.take_unblocked();
         options.executed += routed.executed();
         if let Some(positions) = &mut options.positions {
@@ -249,7 +279,7 @@ impl Keyspace {
         self.backup_without(BTreeSet::new())
     }
 
-    /// The same without some shards.
+    /// Like [`Keyspace::backup`], but leaves out the shards with these numbers.
     #[must_use]
     pub fn backup_without(&self, skipped: BTreeSet<usize>) -> Backup<'_> {
         let routed = Routed::new(self, Session::default(), Quorum::default(), None);
@@ -266,6 +296,7 @@ impl Keyspace {
     pub async fn local_rows(&self, upto: LogIndex) -> Result<Arc<dyn Snapshot>, RequestFailure> {
         let _ = self.view(Freshness::Session(upto), RequestOptions::default()).await?;
         let rows = self.first_shard().group.stored().rows;
+
         // The cluster may have grown meanwhile, and moved the keyspace to other nodes.
         let is_deleted = self.has_leader() && matches!(quorate_node::is_deleted(&*rows), Ok(true));
         if is_deleted { Err(RequestFailure::NotApplied) } else { Ok(rows) }
@@ -308,6 +339,7 @@ impl Keyspace {
         if let Some(copies) = self.declaration().fixed_write_quorum() {
             return Ok(copies - 1);
         }
+
         let deadline = self.deadline(RequestOptions { timeout, ..RequestOptions::default() });
         let (waiting, completion) = self.node.shared.waiters.register();
         let shard = self.first_shard();
@@ -320,6 +352,7 @@ impl Keyspace {
             copies,
             deadline,
         }))?;
+
         match self.wait(completion, deadline).await? {
             Completion::Redis(RedisResponse { body: ShardResponse::Replies(replies), .. }) => {
                 match replies[..] {
@@ -355,7 +388,11 @@ impl Keyspace {
     /// The state of the Redis data on this node. All fields are 0 if the keyspace holds etcd keys.
     #[must_use]
     pub fn redis_status(&self) -> RedisStatus {
-        self.hosted.shards.iter().for_each(|shard| shard.apply.update_status());
+        // Inline reads do not publish what they have counted.
+        for shard in self.hosted.shards.iter() {
+            shard.apply.update_status();
+        }
+
         let shards = self.hosted.shards.iter().map(|shard| shard.redis_status());
         shards.reduce(RedisStatus::add).expect("every keyspace has a shard")
     }
@@ -387,9 +424,11 @@ impl Keyspace {
             return None;
         }
         let now = self.node.clock.now();
-        let of_shard = |shard: &Arc<ShardHandle>| match shard.group.status.borrow().is_leader() {
-            true => Some(Duration::ZERO),
-            false => shard.group.redis().status.up_to_date_at.map(|at| now.since(at)),
+        let of_shard = |shard: &Arc<ShardHandle>| {
+            if shard.group.status.borrow().is_leader() {
+                return Some(Duration::ZERO);
+            }
+            shard.redis_status().up_to_date_at.map(|at| now.since(at))
         };
         self.hosted.shards.iter().map(of_shard).collect::<Option<Vec<_>>>()?.into_iter().max()
     }

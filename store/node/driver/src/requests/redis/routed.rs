@@ -13,7 +13,7 @@ use quorate_types::{RequestFailure, Time};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Once;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -26,23 +26,25 @@ pub(super) struct Routed<'a> {
     state: Option<RouterState>,
 }
 
+/// A router and its open requests. It borrows nothing, so it can move to another task.
 struct RouterState {
     router: Router,
     quorum: Quorum,
+    /// The signal that ends a blocking command.
     unblocked: Option<oneshot::Receiver<()>>,
     effects: Vec<Effect>,
-    pending: Vec<Pending>,
+    pending: Vec<SentCall>,
     /// The requests that could not be sent.
     unsent: Vec<(CallId, RequestFailure)>,
-    /// The sum over all responses of shards.
+    /// The sum of the execution times that the shards have reported.
     executed: Duration,
 }
 
-/// A request that a shard has.
-struct Pending {
+/// A request that was sent to a shard, and has no response yet.
+struct SentCall {
     call: CallId,
     shard: usize,
-    /// Its number on this node.
+    /// Its number among the waiters of this node.
     sequence: u64,
     /// Whether it was sent to the group, not to the machine.
     via_group: bool,
@@ -84,12 +86,13 @@ impl<'a> Routed<'a> {
         self.state().executed
     }
 
-    /// The signal that has not unblocked the command, for the next attempt.
+    /// Returns the unblock signal if it has not fired, so that the next attempt can use it.
     pub fn take_unblocked(&mut self) -> Option<oneshot::Receiver<()>> {
         self.state().unblocked.take()
     }
 
-    /// Passes an input that arrived at `now`. Returns the next effect that is for the caller.
+    /// Passes an input that arrived at `now`, and runs the router until it has a response or a step
+    /// of a backup.
     pub async fn run(&mut self, mut now: Time, mut input: Input) -> Effect {
         let keyspace = self.keyspace;
         let state = self.state();
@@ -109,9 +112,14 @@ impl Drop for Routed<'_> {
         if !state.router.is_idle() {
             state.step(self.keyspace, self.keyspace.node.clock.now(), Input::Disconnect);
         }
+        if state.router.is_idle() {
+            return state.forget_pending(self.keyspace);
+        }
+
         // Without a runtime, the program is ending, and nobody can wait for a response.
-        let runtime = (!state.router.is_idle()).then(Handle::try_current).and_then(Result::ok);
-        let Some(runtime) = runtime else { return state.forget_pending(self.keyspace) };
+        let Ok(runtime) = Handle::try_current() else { return state.forget_pending(self.keyspace) };
+
+        // A blocking command may have taken an element, which the router must put back.
         let keyspace = self.keyspace.clone();
         let mut state = self.state.take().expect("it was there");
         runtime.spawn(async move {
@@ -125,25 +133,30 @@ impl Drop for Routed<'_> {
 }
 
 impl RouterState {
+    /// Passes one input to the router, and carries out its effects. Returns the effect that is for
+    /// the caller, if there is one.
     fn step(&mut self, keyspace: &Keyspace, now: Time, input: Input) -> Option<Effect> {
         self.router.step(now, input, &mut self.effects);
+
         let mut for_caller = None;
         for effect in self.effects.drain(..) {
             match effect {
-                Effect::Send(call) => match (call.id, keyspace.submit(call, self.quorum)) {
-                    (_, Ok(pending)) => self.pending.push(pending),
-                    (call, Err(failure)) => self.unsent.push((call, failure)),
-                },
+                Effect::Send(call) => {
+                    let id = call.id;
+                    match keyspace.submit(call, self.quorum) {
+                        Ok(pending) => self.pending.push(pending),
+                        Err(failure) => self.unsent.push((id, failure)),
+                    }
+                }
                 Effect::Cancel(call) => {
-                    self.pending
-                        .iter()
-                        .filter(|pending| pending.call == call)
-                        .for_each(|pending| keyspace.cancel(pending));
+                    for pending in self.pending.iter().filter(|pending| pending.call == call) {
+                        keyspace.cancel(pending);
+                    }
                 }
                 Effect::Publish(messages) => {
-                    messages
-                        .iter()
-                        .for_each(|message| _ = keyspace.node.shared.pubsub.publish(message));
+                    for message in &messages {
+                        let _ = keyspace.node.shared.pubsub.publish(message);
+                    }
                 }
                 Effect::Warn(warning @ Warning::UndeclaredKeys) => {
                     static ONCE: Once = Once::new();
@@ -161,32 +174,17 @@ impl RouterState {
         for_caller
     }
 
+    /// Waits for the next input of the router: the end of a request, the unblock signal, or its
+    /// deadline.
     async fn next_input(&mut self, keyspace: &Keyspace) -> Input {
         if let Some((call, failure)) = self.unsent.pop() {
             return Input::Failed { call, failure };
         }
+
         let wait = self.router.next_deadline().map(|at| keyspace.node.clock.until(at));
-        let input = poll_fn(|context| {
-            for (at, pending) in self.pending.iter_mut().enumerate() {
-                if let Poll::Ready(completion) = Pin::new(&mut pending.completion).poll(context) {
-                    if let Ok(Completion::Redis(response)) = &completion {
-                        self.executed = self
-                            .executed
-                            .saturating_add(Duration::from_micros(response.executed_us));
-                    }
-                    return Poll::Ready(
-                        keyspace.input_of(&self.pending.swap_remove(at), completion.ok()),
-                    );
-                }
-            }
-            let Some(Poll::Ready(signal)) =
-                self.unblocked.as_mut().map(|signal| Pin::new(signal).poll(context))
-            else {
-                return Poll::Pending;
-            };
-            self.unblocked = None;
-            // After an error, nothing can unblock the command any more.
-            signal.map_or(Poll::Pending, |()| Poll::Ready(Input::Unblock))
+        let input = poll_fn(|context| match self.poll_shards(keyspace, context) {
+            Poll::Pending => self.poll_unblocked(context),
+            ready => ready,
         });
         match wait {
             Some(wait) => tokio::time::timeout(wait, input).await.unwrap_or(Input::Tick),
@@ -194,24 +192,56 @@ impl RouterState {
         }
     }
 
+    /// Takes the first request that has ended.
+    #[inline]
+    fn poll_shards(&mut self, keyspace: &Keyspace, context: &mut Context<'_>) -> Poll<Input> {
+        for (at, pending) in self.pending.iter_mut().enumerate() {
+            let Poll::Ready(completion) = Pin::new(&mut pending.completion).poll(context) else {
+                continue;
+            };
+            if let Ok(Completion::Redis(response)) = &completion {
+                let executed = Duration::from_micros(response.executed_us);
+                self.executed = self.executed.saturating_add(executed);
+            }
+            let ended = self.pending.swap_remove(at);
+            return Poll::Ready(keyspace.input_of(&ended, completion.ok()));
+        }
+        Poll::Pending
+    }
+
+    #[inline]
+    fn poll_unblocked(&mut self, context: &mut Context<'_>) -> Poll<Input> {
+        let Some(unblocked) = &mut self.unblocked else { return Poll::Pending };
+        let signal = ready!(Pin::new(unblocked).poll(context));
+        self.unblocked = None;
+        match signal {
+            Ok(()) => Poll::Ready(Input::Unblock),
+            // The sender is gone, so nothing can unblock the command any more.
+            Err(_) => Poll::Pending,
+        }
+    }
+
+    /// Removes the waiters of the requests whose responses nobody needs.
     fn forget_pending(&self, keyspace: &Keyspace) {
-        self.pending
-            .iter()
-            .for_each(|pending| keyspace.node.shared.waiters.forget(pending.sequence));
+        for pending in &self.pending {
+            keyspace.node.shared.waiters.forget(pending.sequence);
+        }
     }
 }
 
 impl Keyspace {
     /// Sends a request to the machine of its shard, which evaluates it if this node leads.
-    /// Otherwise, the group sends it to the leader.
-    fn submit(&self, call: ShardCall, quorum: Quorum) -> Result<Pending, RequestFailure> {
+    /// Otherwise, the group sends it to the leader. Without a leader, the replica executes it.
+    fn submit(&self, call: ShardCall, quorum: Quorum) -> Result<SentCall, RequestFailure> {
         let ShardCall { id, shard: number, body, range_end, deadline, seen, max_staleness } = call;
         let shard = &self.hosted.shards[number];
         self.check_serving(shard)?;
+
         if let ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } = &body
         {
             self.count_load(number, commands.len(), |at| commands[at].keys().next());
         }
+
         let (sequence, via_group, completion) =
             self.send_request(shard, quorum, |origin| RedisRequest {
                 origin,
@@ -222,7 +252,7 @@ impl Keyspace {
                 max_staleness,
                 is_repeated: false,
             })?;
-        Ok(Pending { call: id, shard: number, sequence, via_group, completion })
+        Ok(SentCall { call: id, shard: number, sequence, via_group, completion })
     }
 
     /// Sends the request of a job to a shard, and waits for the response.
@@ -237,8 +267,10 @@ impl Keyspace {
         let body = ShardRequest::Transfer(Box::new(request));
         let (sequence, _, completion) =
             self.send_request(shard, quorum, |origin| RedisRequest::new(origin, body, deadline))?;
+
         let completion = self.wait(completion, deadline).await;
         self.node.shared.waiters.forget(sequence);
+
         let completion = completion?;
         if matches!(completion, Completion::Redis(_)) {
             self.serving_state(shard).check_shard_response()?;
@@ -253,8 +285,9 @@ impl Keyspace {
         }
     }
 
-    /// Returns the number of the request, whether it went to the group, and the receiver of its
-    /// completion.
+    /// Registers a waiter, and sends the request that `request` builds for it. Returns the number
+    /// of the waiter, whether the request went to the group, and the receiver of its completion.
+    /// The caller must forget the waiter if it stops waiting.
     #[inline]
     fn send_request(
         &self,
@@ -268,33 +301,32 @@ impl Keyspace {
             // Another member may know that this one has lost its data.
             return Err(RequestFailure::NoLeader);
         }
+
         let (waiting, completion) = self.node.shared.waiters.register();
         let request = request(Origin::Here(waiting.sequence));
+
         // A keyspace without a leader has no machine, and a machine takes no requests while it
         // replaces its data.
         let via_group = !has_leader || shard.group.is_reloading();
-        match (via_group, has_leader) {
-            (false, _) => {
-                self.send_to_machine(shard, ToMachine::Execute { requests: vec![request] })
-            }
-            (true, false) => shard.inbox.request(Event::Redis(group, request, quorum))?,
-            (true, true) => {
-                // Only the machine knows what a stale read must show to clients that cache it.
-                let request = RedisRequest { max_staleness: Some(Duration::ZERO), ..request };
-                shard.inbox.request(Event::Input(quorate_node::Input::Redis {
-                    group,
-                    requests: vec![request],
-                    quorum,
-                }))?;
-            }
+        if !via_group {
+            self.send_to_machine(shard, ToMachine::Execute { requests: vec![request] });
+        } else if has_leader {
+            // Only the machine knows what a stale read must show to clients that cache it. So this
+            // read must not be stale.
+            let request = RedisRequest { max_staleness: Some(Duration::ZERO), ..request };
+            let input = quorate_node::Input::Redis { group, requests: vec![request], quorum };
+            shard.inbox.request(Event::Input(input))?;
+        } else {
+            shard.inbox.request(Event::Redis(group, request, quorum))?;
         }
         Ok((waiting.detach(), via_group, completion))
     }
 
     /// Cancels a blocking command. It gets a response nevertheless.
-    fn cancel(&self, pending: &Pending) {
+    fn cancel(&self, pending: &SentCall) {
         let shard = &self.hosted.shards[pending.shard];
         let origin = Origin::Here(pending.sequence);
+
         // The cancellation takes the same way as the request, so that it does not overtake it. The
         // group may have the request by now even if it was sent to the machine. If not, it informs
         // the machine.
@@ -303,9 +335,10 @@ impl Keyspace {
             group: shard.group.id,
             message: ToGroup::Cancel { origin },
         };
-        if !(via_group && shard.inbox.request(Event::Input(input)).is_ok()) {
-            self.send_to_machine(shard, ToMachine::Cancel { origin });
+        if via_group && shard.inbox.request(Event::Input(input)).is_ok() {
+            return;
         }
+        self.send_to_machine(shard, ToMachine::Cancel { origin });
     }
 
     fn send_to_machine(&self, shard: &ShardHandle, message: ToMachine) {
@@ -314,8 +347,9 @@ impl Keyspace {
             .send(ApplyJob::new(MachineInput::Redis { message, unix: self.node.clock.unix() }));
     }
 
-    /// The input for a request that has ended. Without a completion, the node has stopped.
-    fn input_of(&self, pending: &Pending, completion: Option<Completion>) -> Input {
+    /// The input of the router for a request that has ended. Without a completion, the node has
+    /// stopped.
+    fn input_of(&self, pending: &SentCall, completion: Option<Completion>) -> Input {
         let failure = match completion {
             Some(Completion::Redis(RedisResponse { body, seen, .. })) => {
                 match self.serving_state(&self.hosted.shards[pending.shard]).check_shard_response()
