@@ -15,7 +15,7 @@ use crate::requests::keyspace::Keyspace;
 use crate::runtime::apply_thread::ApplyJob;
 use crate::runtime::handle::{self, HandleInner};
 use crate::runtime::inbox::{Done, Event, InboxReceiver, ShardChange};
-use crate::runtime::loans::Loans;
+use crate::runtime::offloading::OffloadedShards;
 use crate::runtime::pool::Pool;
 use crate::runtime::shard_handle::ShardHandle;
 use crate::runtime::shard_status::publish_status;
@@ -59,7 +59,7 @@ pub struct Executor {
     core: ShardWorker,
     /// The nodes that they need. `None`: any node.
     needed: Option<BTreeSet<NodeId>>,
-    loans: Loans,
+    offloaded: OffloadedShards,
     shards: BTreeMap<GroupId, Arc<ShardHandle>>,
     /// The keyspace that contains the list of members.
     default: Keyspace,
@@ -106,7 +106,7 @@ impl Executor {
             position,
             core: ShardWorker::with_id(worker),
             needed: None,
-            loans: Loans::default(),
+            offloaded: OffloadedShards::default(),
             shards: BTreeMap::new(),
             peers,
             shared_threads,
@@ -262,23 +262,23 @@ impl Executor {
             // Connections belong to the executor's own thread.
             Event::MembersChanged => self.status_at = now,
             Event::Shard(change) => self.change_shards(now, change, &mut round.effects),
-            Event::LoanEnded(group) => self.end_loan(group, &mut round.effects),
+            Event::OffloadEnded(group) => self.on_offload_ended(group, &mut round.effects),
             Event::Stop => {}
         }
     }
 
-    fn end_loan(&mut self, group: GroupId, effects: &mut Vec<Effect>) {
-        let Some((began_at, loan)) = self.loans.take_ended(group) else { return };
+    fn on_offload_ended(&mut self, group: GroupId, effects: &mut Vec<Effect>) {
+        let Some((began_at, offloaded)) = self.offloaded.take_ended(group) else { return };
         let has_missed_status = began_at + POLL_INTERVAL <= self.status_at;
         if has_missed_status && let Some(shared) = self.group(group) {
-            publish_shard(shared, loan.shard(), &self.node);
+            publish_shard(shared, offloaded.shard(), &self.node);
         }
-        self.core.take_back(loan, effects);
+        self.core.take_back(offloaded, effects);
     }
 
     fn recall(&mut self, group: GroupId, effects: &mut Vec<Effect>) {
-        if let Some(loan) = self.loans.recall(group) {
-            self.core.take_back(loan, effects);
+        if let Some(offloaded) = self.offloaded.recall(group) {
+            self.core.take_back(offloaded, effects);
         }
     }
 
@@ -411,9 +411,9 @@ impl Executor {
         for response in self.peers.unsent() {
             self.core.step(now, response, &mut round.effects);
         }
-        for loan in self.core.lend() {
-            let inbox = self.shards[&loan.shard().id()].inbox.clone();
-            self.loans.start(loan, &self.shared_threads.pool, inbox, self.node.clock);
+        for offloaded in self.core.lend() {
+            let inbox = self.shards[&offloaded.shard().id()].inbox.clone();
+            self.offloaded.start(offloaded, &self.shared_threads.pool, inbox, self.node.clock);
         }
     }
 

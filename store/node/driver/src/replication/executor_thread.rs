@@ -104,7 +104,7 @@ impl ExecutorThread {
             let local = tokio::task::LocalSet::new();
             local.block_on(&runtime, async move {
                 let hello = Hello {
-                    worker: kind.connection(worker, Priority::Urgent),
+                    connection: kind.connection(worker, Priority::Urgent),
                     ..introduction(&default_keyspace.node)
                 };
                 let runs_commands = kind == WorkerKind::Leaderless;

@@ -1,4 +1,4 @@
-//! The executors of a node. Each one runs a [`WorkerId`].
+//! The executors of a node. Each one runs the shards of one [worker](WorkerId).
 
 use crate::replication::executor::SharedThreads;
 use crate::replication::executor_thread::{ExecutorThread, Task};
@@ -16,7 +16,7 @@ use quorate_types::GroupId;
 use std::net::TcpListener;
 use std::sync::Arc;
 
-/// A worker keeps about this many cores busy: the others serve its clients, and run its machines.
+/// A worker keeps about this many cores busy, together with its clients and its state machines.
 const CORES_PER_WORKER: usize = 2;
 
 pub struct Executors {

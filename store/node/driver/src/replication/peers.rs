@@ -68,7 +68,7 @@ pub fn introduction(node: &HandleInner) -> Hello {
         to: node.me,
         bootstrap_id: 0,
         cluster_version: ClusterVersion(0),
-        worker: 0,
+        connection: 0,
         runs: node.peer_directory.own_runs.clone(),
         peer_address: own.peer_address().to_owned(),
         client_urls: me.client_urls.into_iter().chain(redis_url).collect::<Vec<_>>().join(","),
@@ -253,7 +253,8 @@ impl Peers {
     }
 
     fn dial(&self, to: NodeId, addresses: &[String], priority: Priority) -> Outgoing {
-        let hello = Hello { to, worker: self.hello.worker | priority as u8, ..self.hello.clone() };
+        let hello =
+            Hello { to, connection: self.hello.connection | priority as u8, ..self.hello.clone() };
         let peer_directory = self.node.peer_directory.clone();
         let traffic = self.node.shared.meters.traffic.with(to);
         Outgoing::start(

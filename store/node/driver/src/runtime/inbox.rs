@@ -33,7 +33,7 @@ pub enum Event {
     MembersChanged,
     Shard(ShardChange),
     /// A thread of the pool is done with this shard.
-    LoanEnded(GroupId),
+    OffloadEnded(GroupId),
     /// Stops the executor.
     Stop,
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! dialer:   "QRPEER", 2 B LE version, 8 B LE cluster, 8 B LE from, 8 B LE to, 8 B LE bootstrap id, 4 B LE cluster version,
-//!           1 B worker, 32 B random, 2 B LE len, len bytes: its peer address and its client URLs, comma-separated,
+//!           1 B connection number, 32 B random, 2 B LE len, len bytes: its peer address and its client URLs, comma-separated,
 //!           2 B LE len, len bytes: the runs of its data directory
 //! acceptor: 1 B: 64 and 32 B random, if members share a secret
 //! dialer:   32 B proof, if requested
@@ -92,7 +92,7 @@ pub struct Hello {
     /// releases cannot decode.
     pub cluster_version: ClusterVersion,
     /// The [number of the connection](crate::transport::workers::WorkerKind::connection).
-    pub worker: u8,
+    pub connection: u8,
     /// The address for peers; empty if there is none.
     pub peer_address: String,
     /// The URLs for clients, comma-separated. URLs that start with `redis://` are for Redis
@@ -313,7 +313,7 @@ fn encode(purpose: Purpose, hello: &Hello, nonce: &[u8; PROOF_LEN_BYTES]) -> Vec
     bytes.extend_from_slice(&hello.to.0.to_le_bytes());
     bytes.extend_from_slice(&hello.bootstrap_id.to_le_bytes());
     bytes.extend_from_slice(&hello.cluster_version.0.to_le_bytes());
-    bytes.push(hello.worker);
+    bytes.push(hello.connection);
     bytes.extend_from_slice(nonce);
     bytes.extend_from_slice(&(urls.len() as u16).to_le_bytes());
     bytes.extend_from_slice(urls);
@@ -375,8 +375,8 @@ pub enum Seeker {
     Moved,
 }
 
-/// The worker of the request of a [`Seeker::Moved`].
-pub const MOVED_WORKER: u8 = 1;
+/// The value of [`Hello::connection`] that marks the request of a [`Seeker::Moved`].
+pub const MOVED_CONNECTION: u8 = 1;
 
 /// The response to a joining node.
 pub struct Found {
@@ -394,9 +394,9 @@ pub async fn find(
     seeker: Seeker,
     proof: Option<Proof>,
 ) -> Result<Found, HandshakeError> {
-    let (from, worker) = match seeker {
+    let (from, connection) = match seeker {
         Seeker::Empty { former } => (former, 0),
-        Seeker::Moved => (NodeId(0), MOVED_WORKER),
+        Seeker::Moved => (NodeId(0), MOVED_CONNECTION),
     };
     let hello = Hello {
         version: PROTOCOL_VERSION,
@@ -406,7 +406,7 @@ pub async fn find(
         to: NodeId(0),
         bootstrap_id: 0,
         cluster_version: ClusterVersion(0),
-        worker,
+        connection,
         peer_address: own.to_owned(),
         client_urls: String::new(),
     };
@@ -565,7 +565,7 @@ async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
         to: NodeId(number(&fixed[16..24])),
         bootstrap_id: number(&fixed[24..32]),
         cluster_version: ClusterVersion(number(&fixed[32..36]) as u32),
-        worker: fixed[36],
+        connection: fixed[36],
         peer_address: peer_address.to_owned(),
         client_urls: client_urls.to_owned(),
         runs,
@@ -622,7 +622,7 @@ mod tests {
             to: NodeId(2),
             bootstrap_id: 9,
             cluster_version: ClusterVersion::SUPPORTED,
-            worker: 1,
+            connection: 1,
             peer_address: "127.0.0.1:2".to_owned(),
             client_urls: "http://127.0.0.1:1,http://127.0.0.1:3".to_owned(),
         }

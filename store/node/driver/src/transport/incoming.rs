@@ -1,7 +1,7 @@
 //! Accepts connections of peers and decodes their frames.
 
 use super::frame;
-use super::handshake::{HandshakeError, Hello, Host, MOVED_WORKER, Refused, accept_handshake};
+use super::handshake::{HandshakeError, Hello, Host, MOVED_CONNECTION, Refused, accept_handshake};
 use super::security::PeerSecurity;
 use super::socket::HANDSHAKE_TIMEOUT;
 use crate::observe::meters::{PeerTraffic, Traffic};
@@ -152,7 +152,7 @@ impl Host for ConnectionCheck<'_> {
         match node.with_cluster(metadata.clone(), |cluster| {
             Admission::of(cluster, &hello.peer_address, hello.from, new)
         }) {
-            _ if hello.worker == MOVED_WORKER => {}
+            _ if hello.connection == MOVED_CONNECTION => {}
             Admission::Listed(_) | Admission::NotListed => {}
             Admission::InUse => return Err(Refused::SecondProcess),
             Admission::After(command) => {
@@ -363,7 +363,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let _permit = permit(permits, &accepted.peer_directory)?;
-    let reader = accepted.workers.reader(hello.worker).await;
+    let reader = accepted.workers.reader(hello.connection).await;
     let accepted = accepted.clone();
     let task = reader.spawn(async move {
         // A socket wakes the event loop that has registered it.

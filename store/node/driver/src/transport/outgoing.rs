@@ -305,7 +305,7 @@ async fn keep_connected(
         let mut began_at = Instant::now();
         match connect(address, &hello, &security).await {
             Ok(link) => {
-                tracing::info!(peer = %hello.to, address, worker = hello.worker, "connected to a peer");
+                tracing::info!(peer = %hello.to, address, connection = hello.connection, "connected to a peer");
                 pause = RETRY_PAUSE;
                 errors.fill(String::new());
                 second_since = None;
@@ -317,7 +317,7 @@ async fn keep_connected(
                 *shared.queue.hold() = queue;
                 let error = write_queued(&shared, &link, &peer_directory).await;
                 *shared.queue.hold() = Queue::default();
-                tracing::info!(peer = %hello.to, address, worker = hello.worker, %error, "lost the connection to a peer");
+                tracing::info!(peer = %hello.to, address, connection = hello.connection, %error, "lost the connection to a peer");
                 // The next attempt starts with the address that worked.
                 attempt = at;
                 began_at = Instant::now();
@@ -499,7 +499,7 @@ mod tests {
             to: NodeId(2),
             bootstrap_id: 0,
             cluster_version: ClusterVersion(0),
-            worker: 0,
+            connection: 0,
             peer_address: String::new(),
             client_urls: String::new(),
         };
@@ -507,7 +507,7 @@ mod tests {
         let run = async {
             let traffic = Arc::default();
             let clock = Clock::start();
-            let worker = Outgoing::start(
+            let outgoing = Outgoing::start(
                 addresses,
                 hello,
                 PeerSecurity::default(),
@@ -515,8 +515,8 @@ mod tests {
                 traffic,
                 clock,
             );
-            tokio::time::timeout(TIMEOUT, peer(listener)).await.expect("the worker connects");
-            drop(worker);
+            tokio::time::timeout(TIMEOUT, peer(listener)).await.expect("the task connects");
+            drop(outgoing);
         };
         LocalSet::new().run_until(run).await;
     }

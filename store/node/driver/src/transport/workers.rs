@@ -7,11 +7,12 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 
-/// A peer may have opened its first keyspace without a leader this much earlier.
+/// How long a connection waits for its worker. A peer can open its first keyspace without a leader
+/// earlier than this node.
 const START_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Replicas without a leader execute commands on their workers. So they have their own, and delay
-/// no heartbeat.
+/// Replicas without a leader execute commands on their executors. They have separate workers, so
+/// that a long command delays no heartbeat of Raft.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum WorkerKind {
     Raft,
