@@ -30,6 +30,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod bugs;
 mod clock;
 mod config;
 mod embedded;

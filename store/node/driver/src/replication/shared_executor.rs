@@ -3,8 +3,9 @@
 use crate::clock::Clock;
 use crate::replication::executor::Executor;
 use crate::runtime::actors::{self, Actor};
+use crate::runtime::sync::{self, Mutex};
 use quorate_types::Time;
-use std::sync::{Mutex, TryLockError};
+use std::sync::TryLockError;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -27,7 +28,7 @@ impl SharedExecutor {
     /// Runs on the executor's own thread until the node stops. Must run inside a `LocalSet`.
     pub async fn run(&self, executor: Executor, clock: Clock, runs_commands: bool) {
         self.set(Some(Running { executor, wakes_at: Time::default(), runs_commands }));
-        let sleep = tokio::time::sleep(Duration::ZERO);
+        let sleep = sync::sleep(Duration::ZERO);
         tokio::pin!(sleep);
         while let Some((wakes_at, is_idle)) = self.run_on_own_thread() {
             if is_idle {

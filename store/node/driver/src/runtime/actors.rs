@@ -11,15 +11,17 @@
 //! or the actor's own thread is woken.
 
 use crate::runtime::job_queue::JobQueue;
+use crate::runtime::sync::{self, Instant};
+use quorate_types::bug;
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// After this many jobs, a thread wakes the actors that it has given them to, so that they work in
 /// parallel.
-const JOBS_MAX: usize = 64;
+pub(super) const JOBS_MAX: usize = 64;
 /// A thread that never sleeps runs its actors after this time. It also spends no more time on them.
-const DELAY_MAX: Duration = Duration::from_millis(2);
+pub(super) const DELAY_MAX: Duration = Duration::from_millis(2);
 /// The number of actor runs before the thread reads the clock. One write needs this many.
 const UNTIMED_RUNS: usize = 6;
 
@@ -45,7 +47,7 @@ struct Notified {
     due_at: Option<Instant>,
 }
 
-thread_local! {
+sync::thread_local! {
     /// `None`: this thread runs no actors inline.
     static NOTIFIED: RefCell<Option<Notified>> = const { RefCell::new(None) };
 }
@@ -120,6 +122,12 @@ fn run(may_block_on_disk: bool) {
         let _guard = WakeOnPanic(&*actor);
         // No other actor may wait behind the disk.
         if !has_time || !actor.try_run(may_block_on_disk && is_last) {
+            bug!(
+                BUSY_ACTOR_NOT_WOKEN,
+                if has_time {
+                    continue;
+                }
+            );
             actor.wake();
         }
     }
@@ -167,86 +175,4 @@ fn next() -> Option<(Arc<dyn Actor>, bool)> {
         *jobs = 0;
         (!actors.is_empty()).then(|| (actors.remove(0), actors.is_empty()))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Actor, JOBS_MAX, help_before_sleep, notify, run_notified, wake_notified};
-    use std::sync::{Arc, Mutex};
-
-    /// An actor that records the calls to it.
-    #[derive(Default)]
-    struct RecordingActor {
-        events: Mutex<Vec<&'static str>>,
-        /// Gets work when this runs.
-        next: Option<Arc<dyn Actor>>,
-        is_busy: bool,
-    }
-
-    impl Actor for RecordingActor {
-        fn try_run(&self, may_block_on_disk: bool) -> bool {
-            self.events.lock().unwrap().push(if may_block_on_disk {
-                "runs"
-            } else {
-                "runs without the log"
-            });
-            self.next.iter().for_each(|next| notify(next, 1));
-            !self.is_busy
-        }
-
-        fn wake(&self) {
-            self.events.lock().unwrap().push("is woken");
-        }
-    }
-
-    fn assert_noted(actor: &RecordingActor, expect: &[&str]) {
-        assert_eq!(std::mem::take(&mut *actor.events.lock().unwrap()), expect);
-    }
-
-    #[test]
-    fn a_thread_that_never_sleeps_runs_the_actors() {
-        let actor = Arc::<RecordingActor>::default();
-        help_before_sleep();
-        notify(&(actor.clone() as Arc<dyn Actor>), 1);
-        let now = std::time::Instant::now();
-        super::help_if_overdue(now);
-        assert_noted(&actor, &[]);
-        super::help_if_overdue(now + super::DELAY_MAX);
-        assert_noted(&actor, &["runs without the log"]);
-    }
-
-    #[test]
-    fn work_runs_inline_or_wakes_the_thread_of_its_actor() {
-        let last = Arc::<RecordingActor>::default();
-        let first =
-            Arc::new(RecordingActor { next: Some(last.clone()), ..RecordingActor::default() });
-        let actor: Arc<dyn Actor> = first.clone();
-        notify(&actor, 1);
-        assert_noted(&first, &["is woken"]);
-        // From now on, this thread runs actors.
-        help_before_sleep();
-        notify(&actor, 1);
-        assert_noted(&first, &[]);
-        help_before_sleep();
-        assert_noted(&first, &["runs"]);
-        assert_noted(&last, &["runs"]);
-        (0..2).for_each(|_| notify(&actor, 1));
-        help_before_sleep();
-        assert_noted(&first, &["runs without the log"]);
-        assert_noted(&last, &["runs without the log"]);
-        notify(&actor, 1);
-        wake_notified();
-        assert_noted(&first, &["is woken"]);
-        (0..JOBS_MAX).for_each(|_| notify(&actor, 1));
-        assert_noted(&first, &["is woken"]);
-    }
-
-    #[test]
-    fn an_actor_that_needs_its_own_thread_wakes_it() {
-        let busy = Arc::new(RecordingActor { is_busy: true, ..RecordingActor::default() });
-        run_notified();
-        notify(&(busy.clone() as Arc<dyn Actor>), 1);
-        run_notified();
-        assert_noted(&busy, &["runs without the log", "is woken"]);
-    }
 }

@@ -11,6 +11,7 @@ use crate::runtime::inbox::{Event, Inbox};
 use crate::runtime::job_queue::JobQueue;
 use crate::runtime::membership::MembersChanged;
 use crate::runtime::pool::{Pool, Task};
+use crate::runtime::run_state::RunState;
 use crate::runtime::shared::{GroupShared, NodeFailure, NodeShared};
 use crate::runtime::tickets::{self, AwaitedTickets};
 use crate::runtime::waiters::Completion;
@@ -22,7 +23,7 @@ use quorate_node::{
 use quorate_redis_data::ShardResponse;
 use quorate_trace::micros;
 use quorate_types::{GroupId, Lock, Time, TraceContext};
-use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, TryLockError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
@@ -128,8 +129,7 @@ pub struct SharedMachine {
     group: GroupId,
     pool: Arc<Pool>,
     this: Weak<SharedMachine>,
-    /// [`IDLE`], [`RUNNING`] or [`WOKEN`].
-    state: AtomicU8,
+    state: RunState,
     /// While this is not 0, no request is executed inline: its own thread needs the machine, or a
     /// job waits that [must not be overtaken](must_not_be_overtaken).
     claims: AtomicU32,
@@ -139,12 +139,6 @@ pub struct SharedMachine {
     applier: Mutex<Option<Applier>>,
 }
 
-/// The machine has no thread of the pool.
-const IDLE: u8 = 0;
-const RUNNING: u8 = 1;
-/// It has a thread or waits for one, and must look at its jobs again.
-const WOKEN: u8 = 2;
-
 impl SharedMachine {
     pub fn new(group: GroupId, pool: Arc<Pool>) -> Arc<SharedMachine> {
         Arc::new_cyclic(|this| SharedMachine {
@@ -152,7 +146,7 @@ impl SharedMachine {
             group,
             pool,
             this: this.clone(),
-            state: AtomicU8::new(IDLE),
+            state: RunState::idle(),
             claims: AtomicU32::new(0),
             timer: Mutex::default(),
             applier: Mutex::default(),
@@ -224,7 +218,7 @@ impl SharedMachine {
 impl Task for SharedMachine {
     fn run(&self) {
         loop {
-            self.state.store(RUNNING, Ordering::SeqCst);
+            self.state.begin();
             self.claims.fetch_add(1, Ordering::SeqCst);
             let Some(wakes_at) = self.run_on_own_thread() else {
                 actors::wake_notified();
@@ -237,12 +231,7 @@ impl Task for SharedMachine {
             }
             actors::run_notified();
             self.set_timer(wakes_at);
-            if self.jobs.len() == 0
-                && self
-                    .state
-                    .compare_exchange(RUNNING, IDLE, Ordering::SeqCst, Ordering::SeqCst)
-                    .is_ok()
-            {
+            if self.jobs.len() == 0 && self.state.try_release() {
                 return;
             }
         }
@@ -290,7 +279,7 @@ impl Actor for SharedMachine {
     }
 
     fn wake(&self) {
-        if self.state.swap(WOKEN, Ordering::SeqCst) == IDLE
+        if self.state.wake()
             && let Some(this) = self.this.upgrade()
         {
             self.pool.push(this);

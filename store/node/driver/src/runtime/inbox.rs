@@ -144,35 +144,3 @@ pub fn inbox(executor: Arc<dyn Actor>) -> (Inbox, InboxReceiver) {
         },
     )
 }
-
-#[cfg(test)]
-mod tests {
-    use super::{Event, inbox};
-    use crate::runtime::actors::Actor;
-    use std::sync::Arc;
-
-    struct Idle;
-
-    impl Actor for Idle {
-        fn try_run(&self, _: bool) -> bool {
-            true
-        }
-
-        fn wake(&self) {}
-    }
-
-    #[tokio::test]
-    async fn a_completion_is_handled_before_messages_that_may_depend_on_it() {
-        let (inbox, mut receiver) = inbox(Arc::new(Idle));
-        inbox.message(Event::Published).await;
-        inbox.request(Event::Published).expect("the queue has room");
-        inbox.complete(Event::MembersChanged);
-        inbox.complete(Event::Stop);
-        let mut events = Vec::new();
-        receiver.take_waiting(&mut events);
-        assert!(matches!(
-            events[..],
-            [Event::MembersChanged, Event::Stop, Event::Published, Event::Published]
-        ));
-    }
-}

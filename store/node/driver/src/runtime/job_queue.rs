@@ -1,9 +1,9 @@
 //! The queue of an actor that has its own thread, but that other threads can run inline.
 
-use quorate_types::Lock;
+use crate::runtime::sync::thread::{self, Thread};
+use crate::runtime::sync::{Lock, Mutex};
 use std::collections::VecDeque;
-use std::sync::{Mutex, OnceLock};
-use std::thread::{self, Thread};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 pub struct JobQueue<J> {

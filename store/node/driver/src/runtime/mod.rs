@@ -16,10 +16,14 @@ pub(crate) mod peer_directory;
 pub(crate) mod pool;
 pub(crate) mod pubsub;
 pub(crate) mod registry;
+pub(crate) mod run_state;
 pub(crate) mod script_memory;
 pub(crate) mod shard_handle;
 pub(crate) mod shard_status;
 pub(crate) mod shared;
+pub(crate) mod sync;
+#[cfg(test)]
+mod tests;
 pub(crate) mod threads;
 pub(crate) mod tickets;
 pub(crate) mod turns;

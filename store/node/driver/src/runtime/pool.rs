@@ -9,12 +9,13 @@
 //! **Invariant:** no machine waits for another one, and there are no more threads than machines.
 
 use crate::clock::Clock;
+use crate::runtime::sync::thread::{self, Thread};
+use crate::runtime::sync::{Condvar, Instant, Lock, Mutex, MutexGuard};
 use crate::runtime::threads::Threads;
-use quorate_types::{GroupId, Lock, Time};
+use quorate_types::{GroupId, Time, bug};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
-use std::thread::{self, Thread};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, PoisonError, Weak};
+use std::time::Duration;
 
 /// A thread ends after this time without work, unless it is the last one.
 const IDLE_MAX: Duration = Duration::from_secs(5);
@@ -150,6 +151,7 @@ impl Pool {
                 Some(_) => {}
                 None if state.threads.is_none() || !state.ready.is_empty() => {
                     let task = state.ready.pop_front();
+                    bug!(NEXT_THREAD_NOT_CALLED, return task);
                     self.call_thread(state);
                     return task;
                 }
