@@ -404,8 +404,9 @@ const STAGED: [Bug; 5] = [
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do
 /// not authenticate. Four by `quorate-crdt`, because simulated runs are too short to read many
 /// rows. The next one by `quorate-redis-data`, five by `quorate-node`, two by `quorate-consensus`,
-/// then by `quorate-leaderless`, and from `LateResponseSaved` on by the services.
-const ELSEWHERE: [Bug; 32] = [
+/// two by `quorate-control`, then by `quorate-leaderless`, and from `LateResponseSaved` on by the
+/// services.
+const ELSEWHERE: [Bug; 34] = [
     bugs::NESTED_TXN_UNCHECKED,
     bugs::OLD_PERMISSIONS_ACCEPTED,
     bugs::LATE_WRITE_UNREAD,
@@ -420,6 +421,8 @@ const ELSEWHERE: [Bug; 32] = [
     bugs::WALL_CLOCK_OF_SENDER,
     bugs::FORMER_MEMBER_PROMOTED,
     bugs::VOTE_BEFORE_MEMBERSHIP,
+    bugs::LOST_WRITES_DELETED,
+    bugs::LONE_WRITES_QUARANTINED,
     bugs::INCARNATION_UNCONFIRMED,
     bugs::INCARNATION_UNSYNCED,
     bugs::INCARNATION_UNLOGGED,

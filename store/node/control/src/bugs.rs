@@ -10,4 +10,7 @@ quorate_types::bugs! {
     ATTEMPT_NEVER_TAKEN_OVER, "attempt-never-taken-over", "A new controller leaves the jobs of the last one as they are.";
     UNDO_REVIVES_LOCKS, "undo-revives-locks", "An undo writes the keys that had a lease.";
     UNDO_IGNORES_SELECTION, "undo-ignores-selection", "An undo of some keys deletes all others.";
+    // Damaged disks.
+    LOST_WRITES_DELETED, "lost-writes-deleted", "A node deletes the files that it has set aside, although it lacks writes that were in them.";
+    LONE_WRITES_QUARANTINED, "lone-writes-quarantined", "A replaced disk that has returned sets its data aside before other replicas have its writes.";
 }

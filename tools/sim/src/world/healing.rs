@@ -82,7 +82,7 @@ impl World {
                 .hosts
                 .running(id)
                 .is_some_and(|running| !running.log.is_writing() && !running.has_failed());
-            return is_durable && self.is_whole(id);
+            return is_durable && self.serves_undamaged(id);
         }
         self.is_replaced(id)
     }
@@ -105,7 +105,7 @@ impl World {
     }
 
     /// Whether the node serves, and has no damaged replica.
-    pub(super) fn is_whole(&self, id: NodeId) -> bool {
+    pub(super) fn serves_undamaged(&self, id: NodeId) -> bool {
         self.hosts.running(id).filter(|_| self.hosts[&id].serves()).is_some_and(|running| {
             running.workers.groups().all(|group| group.damage().is_none())
                 && running.workers.replicas().all(|replica| !replica.status().is_damaged)

@@ -261,7 +261,7 @@ impl<'a> LivenessCheck<'a> {
             let description = format!("node {id} is healed but not running");
             return self.world.env.report_violation(Invariant::Liveness, description);
         }
-        if self.world.env.scenario.settings.healing && !self.world.is_whole(id) {
+        if self.world.env.scenario.settings.healing && !self.world.serves_undamaged(id) {
             return self.world.env.report_violation(
                 Invariant::Liveness,
                 format!("after healing, node {id} is still damaged"),

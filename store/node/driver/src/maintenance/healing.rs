@@ -8,7 +8,7 @@ use crate::observe::integrity::ScrubReport;
 use crate::observe::monitoring::Message;
 use crate::runtime::handle::Handle;
 use crate::runtime::shared::NodeFailure;
-use quorate_control::next_refetch;
+use quorate_control::{OwnData, can_delete_quarantined_files, has_handed_over, next_refetch};
 use quorate_node::ReplicaStatus;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_recovery::AwaitedCatalog;
@@ -72,29 +72,26 @@ impl Handle {
         ids.any(|id| self.inner.shared.integrity.give_up(id))
     }
 
-    /// Whether all shards work without anything that this node has set aside. A single node has
-    /// nothing to repair from.
-    pub(crate) fn is_whole(&self) -> bool {
-        let metadata = self.metadata();
-        let has_predecessor = metadata.present.keys().any(|id| metadata.is_replaced(*id));
-        let works = self.inner.registry.load().shards.values().all(|shard| {
+    /// See [`can_delete_quarantined_files`].
+    pub(crate) fn can_delete_quarantined_files(&self) -> bool {
+        // The shards are read last, so that they are at least as new as the declarations.
+        self.with_cluster(self.metadata(), |cluster| {
+            can_delete_quarantined_files(cluster, self.own_data())
+        })
+    }
+
+    fn own_data(&self) -> OwnData {
+        let mut data = OwnData {
+            has_damaged_tables: !self.damaged_tables().is_empty(),
+            lacks_writes: !self.scrub_report().missing.is_empty(),
+            ..OwnData::default()
+        };
+        for shard in self.inner.registry.load().shards.values() {
             let status = shard.group.status.borrow();
-            status.damage.is_none() && (status.leader.is_some() || !shard.group.has_leader)
-        });
-        let is_current = self.declarations().version() == metadata.catalog.version
-            && metadata
-                .present
-                .get(&self.inner.me)
-                .is_some_and(quorate_membership::Member::has_started);
-        works
-            && is_current
-            && !has_predecessor
-            && metadata.present.len() > 1
-            && self.damaged_tables().is_empty()
-            && self.scrub_report().missing.is_empty()
-            && self.with_cluster(metadata.clone(), |cluster| {
-                metadata.present.keys().all(|id| cluster.liveness.responds(*id))
-            })
+            data.has_damaged_shard |= status.damage.is_some();
+            data.lacks_leader |= shard.group.has_leader && status.leader.is_none();
+        }
+        data
     }
 
     /// Adds the damage that reads of tables have met to the report.
@@ -150,15 +147,12 @@ impl Handle {
         }
     }
 
-    /// Whether this is a disk that has returned after it was replaced, and that has passed on its
-    /// writes.
+    /// See [`has_handed_over`].
     fn has_handed_over(&self) -> bool {
         let metadata = self.metadata();
         let has_lone_writes =
             |id: &GroupId| self.replica_of(*id).is_some_and(|replica| replica.has_lone_writes);
-        metadata.removed.contains_key(&self.inner.me)
-            && metadata.is_replaced(self.inner.me)
-            && !metadata.replicas.keys().any(has_lone_writes)
+        has_handed_over(&metadata, self.inner.me, || metadata.replicas.keys().any(has_lone_writes))
     }
 
     fn replica_of(&self, shard: GroupId) -> Option<ReplicaStatus> {

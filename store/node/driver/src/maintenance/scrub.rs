@@ -56,7 +56,7 @@ impl Scrubber {
                 report.last = Some((self.node.unix_s(), read_bytes));
                 drop(report);
                 tracing::info!(read_bytes, "has read all data of this node");
-                self.delete_set_aside();
+                self.delete_quarantined_files();
             }
         }
     }
@@ -184,8 +184,8 @@ impl Scrubber {
     }
 
     /// Deletes the files that were set aside, once no shard can need them.
-    fn delete_set_aside(&self) {
-        if !self.node.is_whole() {
+    fn delete_quarantined_files(&self) {
+        if !self.node.can_delete_quarantined_files() {
             return;
         }
         for dir in DataDir::parts(&self.dir).iter().chain([&self.dir]) {
