@@ -166,12 +166,15 @@ impl CatalogFollower {
         }
         let declarations = Arc::new(Declarations::of_catalog(&list.catalog)?);
         self.opener.hash_secret = list.hash_secret;
+
+        // After a crash, the node must start with every keyspace in which it has voted.
         let mut is_synced = true;
         bug!(CATALOG_UNSYNCED, is_synced = false);
         let failed = |source| OpenError::Tables { keyspace: DEFAULT_KEYSPACE.to_owned(), source };
         if is_synced {
             default_tables.persist().map_err(failed)?;
         }
+
         let mut before: BTreeMap<GroupId, &Keyspace> =
             self.declarations.hosted().map(|was| (was.id, was)).collect();
         let mut shards = Shards::default();
@@ -180,12 +183,11 @@ impl CatalogFollower {
             match before.remove(&keyspace.id) {
                 Some(was) if was == keyspace => {}
                 Some(was) => {
-                    self.opener
-                        .plan
-                        .crash_recovery
-                        .recorder
-                        .iter()
-                        .for_each(|recorder| recorder.on_open(keyspace));
+                    if let Some(recorder) = &self.opener.plan.crash_recovery.recorder {
+                        recorder.on_open(keyspace);
+                    }
+
+                    // Each new split adds a shard.
                     for child in keyspace.splits.iter().filter(|shard| !was.splits.contains(*shard))
                     {
                         let id = keyspace.id.shard(child);
@@ -218,9 +220,13 @@ impl CatalogFollower {
             }
         }
         bug!(DECLARATION_IGNORED, altered.clear());
+
+        // The keyspaces that are left in `before` are no longer in the catalog.
         let purged = before.into_values().cloned().collect();
         self.note_logs_in_memory(&declarations);
         self.record(false, &declarations)?;
+
+        // Nothing can fail from here on.
         self.declarations = declarations.clone();
         self.list = list.clone();
         self.is_unfinished = true;

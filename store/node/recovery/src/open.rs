@@ -59,12 +59,16 @@ pub fn open(
         disk.as_ref(),
         &Identity { cluster, node, name, bootstrap, history: History::default() },
     )?;
+
     let identity = data_dir.identity().expect("it is established");
     let is_superseded = identity.history.is_superseded;
     if is_superseded && (identity.bootstrap.is_pending || !plan.allows_data_loss) {
         return Err(OpenError::Superseded);
     }
-    plan.crash_recovery.recorder.iter().for_each(|recorder| recorder.start());
+    if let Some(recorder) = &plan.crash_recovery.recorder {
+        recorder.start();
+    }
+
     if identity.history.has_had_log() {
         require_log(disk.as_ref(), &data_dir, plan)?;
     }
@@ -73,12 +77,14 @@ pub fn open(
     if let Some(place) = &recovered.doubtful {
         tracing::warn!(%place, "dropped the last batch of the log: a power failure has interrupted it, or the disk has damaged it. If it was acknowledged, only other members have its writes");
     }
+
     // Each run writes this record once the log of the default keyspace is durable. If that is
     // missing now, it was lost.
     let gaps = Gaps::read(disk.as_ref(), path).map_err(DataDirError::from)?;
     if gaps.is_some() && recovered.groups.is_empty() {
         return Err(OpenError::LogMissing);
     }
+
     let mut plan = plan.clone();
     if is_superseded {
         // The operator accepts this directory. That need not cost the writes that other members
@@ -97,6 +103,7 @@ pub fn open(
         Err(DataDirError::Disk(DiskError::Full { .. })) if gaps.is_some() => {}
         begun => begun?,
     }
+
     let engine = open_engine(&data_dir.tables_dir())
         .map_err(|source| OpenError::Tables { keyspace: "all".to_owned(), source })?;
     let opener = Opener::new(plan, engine, recovered, gaps.unwrap_or_default());
@@ -153,6 +160,7 @@ fn open_keyspaces(
     mut now: impl FnMut() -> Time,
     mut seed: impl FnMut() -> u64,
 ) -> Result<Opened, OpenError> {
+    // The default keyspace comes first, because it contains the catalog of the others.
     let mut shards = Shards::default();
     let mut declarations = Declarations::default();
     for keyspace in declarations.iter() {
@@ -163,6 +171,7 @@ fn open_keyspaces(
     let Machine::Keys(machine) = &mut default.machine else {
         unreachable!("the default keyspace has keys")
     };
+
     let list = machine.view().members().clone();
     let raft = default.group.raft();
     let awaited = AwaitedCatalog {
@@ -171,8 +180,8 @@ fn open_keyspaces(
         groups: opener.unopened_logs().collect(),
     };
     if raft.has_lost_state() || !awaited.is_in(&list) {
-        // The node would serve levels and keyspaces whose end it has confirmed, and would know no
-        // users.
+        // The tables lack a catalog that this node has confirmed. With them, it would serve old
+        // levels and deleted keyspaces, and know no users. So it opens no other keyspace yet.
         log.sync()?;
         let damage = std::mem::take(&mut opener.damage);
         let catalog = CatalogFollower::awaiting(opener, awaited);
@@ -185,6 +194,7 @@ fn open_keyspaces(
             damage,
         });
     }
+
     opener.hash_secret = list.hash_secret;
     if list.catalog.version > 0 && list.is_followed_by(opener.plan.me) {
         // After a process was killed, its tables can have rows that are not durable.
@@ -196,17 +206,21 @@ fn open_keyspaces(
         machine.declare(&default.keyspace);
         default.group.set_up(&default.keyspace, opener.turns.clone());
     }
+
     for keyspace in declarations.hosted().filter(|keyspace| keyspace.id != DEFAULT_GROUP) {
         opener.open(keyspace, &mut log, &mut shards, &mut now, &mut seed)?;
     }
     let Shards { groups, replicas } = shards;
     skipped::check(&opener.plan.crash_recovery.newly_skipped, &groups, &replicas)?;
+
     for group in opener.unopened_logs().filter(|group| list.catalog.is_purged(*group)) {
         log.forget(group)?;
     }
     remember_missing(&opener, &mut bootstrap)?;
+    // Each shard without a log has got its own record of the loss by now.
     log.forget(UNKNOWN_GROUPS)?;
     opener.unknown = None;
+
     let damage = std::mem::take(&mut opener.damage);
     log.sync()?;
     let catalog = CatalogFollower::start(opener, dir, declarations, list)?;

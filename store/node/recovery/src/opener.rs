@@ -105,8 +105,12 @@ impl Opener {
         now: &mut impl FnMut() -> Time,
         seed: &mut impl FnMut() -> u64,
     ) -> Result<(), OpenError> {
-        self.plan.crash_recovery.recorder.iter().for_each(|recorder| recorder.on_open(keyspace));
+        if let Some(recorder) = &self.plan.crash_recovery.recorder {
+            recorder.on_open(keyspace);
+        }
+
         let ids = keyspace.shards();
+        // The log has lost records of unknown shards. Each shard without a log may be one of them.
         if let Some(unknown) = &self.unknown {
             for id in &ids {
                 if let Entry::Vacant(vacant) = self.recovered.entry(*id) {
@@ -114,6 +118,7 @@ impl Opener {
                 }
             }
         }
+
         if keyspace.level.has_leader() {
             let seeds: Vec<u64> = ids.iter().map(|_| seed()).collect();
             let machines = self.with_repair(keyspace, &mut |this| {
@@ -127,6 +132,7 @@ impl Opener {
             }
             return Ok(());
         }
+
         let replicas = self.with_repair(keyspace, &mut |this| {
             let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
             let tables = shard_tables::opened(&this.engine, keyspace).map_err(failed)?;
@@ -188,6 +194,8 @@ impl Opener {
         let recovered = self.recovered.get(&id).cloned().unwrap_or_default();
         let (_, last) = recovered.last();
         let RecoveredGroup { snapshot, mut entries, loss, .. } = recovered;
+
+        // If the tables end before the log begins, no entry can be applied to them.
         let usable =
             if stored < snapshot.index { 0 } else { Replica::usable_entries(&*tables, &entries)? };
         let is_cut = stored < snapshot.index || usable < entries.len();
@@ -196,6 +204,7 @@ impl Opener {
         }
         entries.truncate(usable);
         entries.retain(|entry| entry.index > stored);
+
         let mut write = LogWrite::default();
         // The rows can also contain entries that the log has lost in a crash. The log continues
         // after them.
@@ -203,12 +212,14 @@ impl Opener {
             write.reset = Some(SnapshotMeta { index: stored, ..SnapshotMeta::default() });
             write.entries.clone_from(&entries);
         }
+
         // Other replicas send the updates of a doubtful last batch, if they were acknowledged.
         let has_lost = is_cut || loss.is_certain && loss.upto.1 > stored.max(last);
         let is_damaged = has_lost && !self.plan.allows_data_loss;
         write.loss = Some(if is_damaged { Loss::of_terms(Term(1), true) } else { Loss::default() })
             .filter(|new| *new != loss);
         tracing::debug!(keyspace = keyspace.name, shard = %id, entries = entries.len(), "opened");
+
         let mut protocol = keyspace.protocol(&self.plan.leaderless);
         protocol.max_recent_bytes /= usize::from(keyspace.shard_count()); // for all shards
         let hash_seed = HashSeed::of_keyspace(self.hash_secret, keyspace.id);
@@ -283,6 +294,7 @@ impl Opener {
             restored.lacks_data = redis.lacks_data();
             redis.assume_members(&restored.snapshot.configuration);
         }
+
         let is_ahead = |entry: &EntryId| matches!(entry, EntryId::Raft { group, index, .. } if *group == id && *index > restored.applied);
         if self.plan.crash_recovery.fetched.iter().any(is_ahead) {
             tracing::warn!(
@@ -299,10 +311,12 @@ impl Opener {
             term = %restored.hard_state.term,
             "opened"
         );
+
         self.plan.raft.validate()?;
         let config = Group::raft_config(self.plan.raft.clone(), keyspace);
         restored.compacted_terms = self.compacted_terms.remove(&id).unwrap_or_default();
         let mut raft = Raft::new(config, restored, now(), seed);
+
         if let Machine::Keys(machine) = &machine {
             self.is_backed_up |=
                 machine.view().backup_settings().is_ok_and(|settings| !settings.is_empty());
@@ -310,7 +324,10 @@ impl Opener {
         // The backup of a new shard continues that of its parent.
         let is_continued = had_log || keyspace.splits.contains(id.number());
         raft.set_archived((self.is_backed_up && is_continued).then_some(LogIndex(0)));
-        log.wal().into_iter().for_each(|wal| wal.retain(id, raft.retention().clone()));
+        if let Some(wal) = log.wal() {
+            wal.retain(id, raft.retention().clone());
+        }
+
         let mut group = Group::new(id, raft);
         group.set_up(keyspace, self.turns.clone());
         if keyspace.data == Data::Redis {
@@ -387,6 +404,7 @@ impl Opener {
         let StoredState { at, .. } = machine.stored();
         let group = self.recovered.remove(&id);
         if group.is_none() && id == DEFAULT_GROUP {
+            // Only a first start has no log, and its tables are empty.
             if at.index > LogIndex(0) {
                 return Err(OpenError::LogMissing);
             }
@@ -395,6 +413,7 @@ impl Opener {
             reset(log, id, snapshot.clone())?;
             return Ok(Restored { snapshot, ..Restored::default() });
         }
+
         let RecoveredGroup { hard_state, mut snapshot, entries, commit, loss } =
             group.unwrap_or_default();
         if id == DEFAULT_GROUP
@@ -406,10 +425,12 @@ impl Opener {
             snapshot.configuration = Configuration::of_voters(self.plan.members.clone());
             reset(log, id, snapshot.clone())?;
         }
+
         let (mut restored, reset) =
             quorate_node::restore(RecoveredLog { hard_state, snapshot, entries, commit }, at);
         restored.loss = loss;
         if let Some(write) = reset {
+            // The log continues from the state in the tables, so that must be durable first.
             let tables = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
             machine.persist_handle().persist().map_err(tables)?;
             log.append(id, &write)?;
@@ -446,6 +467,7 @@ impl Opener {
             true => noted.complete_since,
             false => Term(0),
         };
+
         if complete_since > term {
             tracing::warn!(
                 keyspace = keyspace.name,
@@ -457,10 +479,12 @@ impl Opener {
                 &LogWrite { hard_state: Some(restored.hard_state), ..LogWrite::default() },
             )?;
         }
+
         if self.plan.allows_data_loss {
             complete_since = Term(0);
         }
         restored.complete_since = complete_since;
+
         let last_term = restored.entries.last().map_or(restored.snapshot.term, |entry| entry.term);
         // A log that is synced first now, and has its missing entries again, needs no record any
         // more.

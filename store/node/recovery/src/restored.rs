@@ -76,6 +76,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
     if data_dir.identity().is_some() {
         return Err(RestoreError::HasData { dir: path.to_path_buf() });
     }
+
     let engine = open_engine(&data_dir.tables_dir())?;
     let mut filled = Vec::new();
     let mut state = StateHash::default();
@@ -93,6 +94,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
             filled.push(report);
             data
         };
+
         if let RestoredData::Keys(kv) = &mut data {
             if keyspace.id == DEFAULT_GROUP {
                 kv.import_members(metadata(plan, declarations, kv));
@@ -105,6 +107,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
     }
     drop(engine);
 
+    // The log of each Raft group begins after the restored state.
     let cluster = ClusterId(state.0 as u64);
     let options = WalOptions { cluster, node: plan.me, segment_bytes: plan.segment_bytes };
     let (mut wal, _) = Wal::open(disk.clone(), &data_dir.log_dir(), options)?;
@@ -121,6 +124,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
         wal.append(group, &write)?;
     }
     wal.sync()?;
+
     // Without a run, a first start would take a lost log for one that does not exist yet.
     let mut history = History::default();
     runs::begin(&mut history.runs, plan.run_token, wal.next_batch());

@@ -109,7 +109,7 @@ pub(crate) async fn run(node: &Handle, log: &LogSender, reader: WalReader) {
         if let Some(settings) = node.backup_settings() {
             match Bucket::new(&settings.destination, settings.id) {
                 Ok(bucket) => {
-                    Session {
+                    let session = Session {
                         node,
                         log,
                         reader: &reader,
@@ -120,9 +120,8 @@ pub(crate) async fn run(node: &Handle, log: &LogSender, reader: WalReader) {
                         abandoned: Cell::default(),
                         has_seen_fork: Cell::default(),
                         round_at: Cell::new(Instant::now()),
-                    }
-                    .run()
-                    .await;
+                    };
+                    session.run().await;
                 }
                 Err(error) => {
                     let progress = BackupProgress {
@@ -135,6 +134,8 @@ pub(crate) async fn run(node: &Handle, log: &LogSender, reader: WalReader) {
             }
             continue;
         }
+
+        // There is no backup, so the log need not keep entries for one.
         *node.inner.shared.backup.hold() = None;
         node.set_archived(None, None);
         reader.borrow_mut().clear();

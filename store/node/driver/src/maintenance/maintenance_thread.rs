@@ -79,10 +79,9 @@ impl Maintenance {
         loop {
             let done = match jobs.recv_timeout(CHECK_INTERVAL) {
                 Ok(MaintenanceJob::ReadSnapshot { group, request }) => {
-                    self.groups
-                        .get_mut(&group)
-                        .into_iter()
-                        .for_each(|maintained| read_snapshot(maintained, &request));
+                    if let Some(maintained) = self.groups.get_mut(&group) {
+                        read_snapshot(maintained, &request);
+                    }
                     Ok(())
                 }
                 Ok(MaintenanceJob::ReadLog { group, request, location }) => {
@@ -100,7 +99,9 @@ impl Maintenance {
                     Ok(())
                 }
                 Ok(MaintenanceJob::Close { group, done }) => {
-                    drop((self.groups.remove(&group), done));
+                    // The sender deletes the tables once `done` is dropped.
+                    self.groups.remove(&group);
+                    drop(done);
                     Ok(())
                 }
                 Err(RecvTimeoutError::Timeout) => Ok(()),
@@ -109,8 +110,10 @@ impl Maintenance {
                     return;
                 }
             };
+
             self.forget_idle();
             self.limit_log();
+            // After an error of the tables, the node has failed.
             if done.and_then(|()| self.persist_if_due()).is_err() {
                 return;
             }

@@ -73,7 +73,9 @@ impl Handle {
         for (id, shard) in &self.inner.registry.load().shards {
             let status = shard.group.redis().status;
             let len_bytes = status.memory_bytes + shard.group.view().live_len_bytes();
-            shard_bytes.extend((len_bytes > 0).then_some((*id, len_bytes)));
+            if len_bytes > 0 {
+                shard_bytes.insert(*id, len_bytes);
+            }
             evictable_bytes +=
                 if status.cache.is_some_and(|cache| cache.can_evict) { len_bytes } else { 0 };
         }
@@ -94,13 +96,19 @@ impl Handle {
             || !report.scrub.missing.is_empty()
             || self.inner.shared.integrity.has_damaged_segments.load(Ordering::Relaxed)
             || registry.shards.values().any(|shard| shard.group.status.borrow().damage.is_some());
+
         let mut listing = Vec::new();
         for (group, shard) in &registry.shards {
             let has_replica =
                 shard.group.redis().replica.as_ref().is_some_and(|replica| replica.has_data);
-            report.copies.shards.extend(has_replica.then_some(*group));
+            if has_replica {
+                report.copies.shards.insert(*group);
+            }
+
+            // The rest concerns only Raft groups.
             let Some(own) = shard.group.status.borrow().recovery.clone() else { continue };
             if lists_prepared && own.is_redis && own.has_copy && (own.leads || own.is_stranded) {
+                // The next step of the machine lists its prepared transactions.
                 shard.group.redis().lists_prepared = true;
                 shard.apply.send(ApplyJob::new(MachineInput::Tick));
                 listing.push((*group, shard));
@@ -109,12 +117,12 @@ impl Handle {
                 *group,
                 shard.group.redis().sizes.iter().map(|size| size.keys as u64).sum(),
             );
-            report
-                .copies
-                .shards
-                .extend((own.has_copy && own.members.contains(self.inner.me)).then_some(*group));
+            if own.has_copy && own.members.contains(self.inner.me) {
+                report.copies.shards.insert(*group);
+            }
             report.groups.insert(*group, own);
         }
+
         let deadline = Instant::now() + MACHINES_TIMEOUT;
         for (group, shard) in listing {
             while shard.group.redis().lists_prepared && Instant::now() < deadline {
@@ -122,6 +130,7 @@ impl Handle {
             }
             report.prepared.insert(group, shard.group.redis().prepared.clone());
         }
+
         self.inner.shared.failure.borrow().is_none().then_some(report)
     }
 }

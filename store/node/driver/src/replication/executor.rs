@@ -57,7 +57,7 @@ pub struct Executor {
     position: usize,
     /// Decides for the shards of this executor.
     core: ShardWorker,
-    /// The nodes that they need. `None`: any node.
+    /// The nodes that its shards need. `None`: any node.
     needed: Option<BTreeSet<NodeId>>,
     offloaded: OffloadedShards,
     shards: BTreeMap<GroupId, Arc<ShardHandle>>,
@@ -80,10 +80,11 @@ pub struct Executor {
     inbox: InboxReceiver,
     /// Empty between two rounds, except for effects that are not urgent.
     round: Round,
-    /// For the log, after the writes of this round.
+    /// The [barriers](LogJob::Barrier) that the log gets after the writes of this round.
     barriers: Vec<(Option<GroupId>, Done)>,
-    /// When the status is updated next, and how long the thread had waited for a processor before.
+    /// When the status is updated next.
     status_at: Time,
+    /// How long the thread had waited for a processor in total, as of the last update.
     delayed: Option<Duration>,
     /// The event loop of the thread.
     runtime: Handle,
@@ -129,6 +130,7 @@ impl Executor {
             runtime: Handle::current(),
             has_stopped: false,
         };
+
         executor.publish_shards();
         executor.link_members();
         executor
@@ -159,19 +161,23 @@ impl Executor {
         let mut events = std::mem::take(&mut round.events);
         self.inbox.take_waiting(&mut events);
         let now = self.node.clock.now();
+
+        // The core learns of a stall before it gets the inputs that have waited meanwhile.
         let duration =
             self.stalls.as_mut().map_or(Duration::ZERO, |stalls| stalls.begin_round(now));
         if !duration.is_zero() {
             self.core.step(now, Input::Stalled { duration }, &mut round.effects);
         }
+
         for event in events.drain(..) {
             self.has_stopped |= matches!(event, Event::Stop);
             if self.has_stopped {
                 return false;
             }
-            self.take(now, event, &mut round);
+            self.on_event(now, event, &mut round);
         }
         round.events = events;
+
         self.finish_round(now, &mut round);
         self.round = round;
         !self.has_stopped
@@ -180,29 +186,37 @@ impl Executor {
     /// Updates what other threads see, if that is due. The executor's own thread does this after
     /// each of its rounds.
     pub fn update_status(&mut self) {
-        self.stalls.iter().for_each(StallMonitor::on_own_round);
+        if let Some(stalls) = &self.stalls {
+            stalls.on_own_round();
+        }
+
         let now = self.node.clock.now();
         if now < self.status_at {
             return;
         }
         self.status_at = now + POLL_INTERVAL;
+
         if self.core.has_changed() {
             self.publish_shards();
         }
         self.publish_statuses(now);
+
         let monitor = &self.node.shared.monitor;
         let advise =
             |known: &mut _| monitor.with(|monitor| monitor.advise(known, &mut self.advice));
         for input in self.node.peer_directory.known(advise) {
             self.core.step(now, input, &mut self.round.effects);
         }
+
         let before = std::mem::replace(&mut self.delayed, run_queue_delay());
         if let (Some(delayed), Some(before)) = (self.delayed, before) {
             self.node.shared.meters.pressure.run_queue.note(delayed.saturating_sub(before));
         }
     }
 
-    fn take(&mut self, now: Time, event: Event, round: &mut Round) {
+    /// Handles an event. Requests of clients are only collected, so that the core gets them in
+    /// batches.
+    fn on_event(&mut self, now: Time, event: Event, round: &mut Round) {
         match event {
             Event::Input(Input::Peer { from, message, sent_at, .. })
                 if Monitor::handles(&message) =>
@@ -219,6 +233,7 @@ impl Executor {
                     self.peers.send(from, DEFAULT_GROUP, &response.into());
                 }
             }
+            // This node is the relay of a detour. The transport opens envelopes for this node.
             Event::Input(Input::Peer { message: PeerMessage::Envelope(envelope), .. }) => {
                 self.peers.send_directly(
                     envelope.to,
@@ -259,23 +274,29 @@ impl Executor {
                     self.peers.send(to, DEFAULT_GROUP, &PeerMessage::PubSub(message));
                 }
             }
-            // Connections belong to the executor's own thread.
+            // Only the executor's own thread can open connections. It does so with the status.
             Event::MembersChanged => self.status_at = now,
             Event::Shard(change) => self.change_shards(now, change, &mut round.effects),
             Event::OffloadEnded(group) => self.on_offload_ended(group, &mut round.effects),
+            // `run_waiting` has handled it.
             Event::Stop => {}
         }
     }
 
     fn on_offload_ended(&mut self, group: GroupId, effects: &mut Vec<Effect>) {
+        // `recall` may have taken the shard back already.
         let Some((began_at, offloaded)) = self.offloaded.take_ended(group) else { return };
+
+        // A busy shard can be offloaded at each update of the status, so it is published here.
         let has_missed_status = began_at + POLL_INTERVAL <= self.status_at;
         if has_missed_status && let Some(shared) = self.group(group) {
             publish_shard(shared, offloaded.shard(), &self.node);
         }
+
         self.core.take_back(offloaded, effects);
     }
 
+    /// Waits for the shard if it is offloaded, and gives it back to the core.
     fn recall(&mut self, group: GroupId, effects: &mut Vec<Effect>) {
         if let Some(offloaded) = self.offloaded.recall(group) {
             self.core.take_back(offloaded, effects);
@@ -296,18 +317,23 @@ impl Executor {
                 self.shared_threads
                     .maintenance
                     .send(MaintenanceJob::Open { shard: handle.clone(), durable });
+
+                // Its commands would delay other keyspaces here, so the shards run in the pool.
                 if !handle.group.has_leader
                     && self.shards.keys().any(|other| other.keyspace() != group.keyspace())
                 {
                     self.core.begin_lending();
                 }
+
                 self.shards.insert(group, handle);
                 self.core.add(now, shard, effects);
                 self.tick(now, effects);
                 self.status_at = now;
             }
             ShardChange::Declare { keyspace, done } => {
-                keyspace.shards().into_iter().for_each(|group| self.recall(group, effects));
+                for group in keyspace.shards() {
+                    self.recall(group, effects);
+                }
                 self.core.declare(now, &keyspace, effects);
                 self.barriers.push((None, done));
             }
@@ -361,6 +387,7 @@ impl Executor {
     /// other connections.
     fn link_members(&mut self) {
         self.peers.keep_to(&self.node.peer_directory.addresses(), self.needed.as_ref());
+
         let now = self.node.clock.now();
         let connections = self.peers.share_connections(self.position);
         if self.position == 0 {
@@ -369,6 +396,7 @@ impl Executor {
             self.step_monitor(|monitor, out| monitor.poll(now, unix, &metadata, &connections, out));
         }
         self.peers.follow_routes(now, self.position);
+
         if self.position == 0 {
             let connected = self.peers.connected();
             if !self.node.shared.monitoring.is_shutting_down() {
@@ -381,11 +409,13 @@ impl Executor {
         }
     }
 
+    /// Gives the collected requests to the core, and carries out all effects of the round.
     fn finish_round(&mut self, now: Time, round: &mut Round) {
         let longest_wait = std::mem::take(&mut round.longest_wait);
         if !longest_wait.is_zero() {
             self.node.shared.meters.pressure.executor_queue.note(longest_wait);
         }
+
         while let Some(((group, quorum), requests)) = round.redis.pop_first() {
             self.core.step(now, Input::Redis { group, requests, quorum }, &mut round.effects);
         }
@@ -396,21 +426,25 @@ impl Executor {
         if self.core.next_deadline().is_some_and(|deadline| deadline <= now) {
             self.tick(now, &mut round.effects);
         }
+
         for effect in round.effects.drain(..) {
             self.execute(now, effect, &mut round.completions);
         }
-        self.barriers.drain(..).for_each(|(closed, done)| {
-            self.shared_threads.log.send(LogJob::Barrier { closed, done })
-        });
+        for (closed, done) in self.barriers.drain(..) {
+            self.shared_threads.log.send(LogJob::Barrier { closed, done });
+        }
         self.node.shared.waiters.complete_all(std::mem::take(&mut round.completions));
+
         if self.monitor_at.is_some_and(|at| at <= now) {
             self.step_monitor(|monitor, out| monitor.tick(now, out));
         }
         self.peers.flush();
-        // The results are not urgent: the node repeats its request after a moment.
+
+        // These effects wait for the next round. The core repeats its request only after a moment.
         for response in self.peers.unsent() {
             self.core.step(now, response, &mut round.effects);
         }
+
         for offloaded in self.core.lend() {
             let inbox = self.shards[&offloaded.shard().id()].inbox.clone();
             self.offloaded.start(offloaded, &self.shared_threads.pool, inbox, self.node.clock);
@@ -423,8 +457,13 @@ impl Executor {
             Effect::Append { group, is_acknowledged, write, log, then } => {
                 let traced =
                     self.traced.as_mut().and_then(|traced| traced.on_append(now, group, &log));
-                let send = if is_acknowledged { LogSender::send_later } else { LogSender::send };
-                send(to_log, LogJob::Change(LogChange::Append { group, write, log, then }, traced));
+                let job = LogJob::Change(LogChange::Append { group, write, log, then }, traced);
+                // No client waits for an append that was acknowledged from memory.
+                if is_acknowledged {
+                    to_log.send_later(job);
+                } else {
+                    to_log.send(job);
+                }
             }
             Effect::Send { to, group, message } => {
                 self.round_trips.on_send(now, to, group, &message);
@@ -542,7 +581,10 @@ impl Executor {
             step(monitor, &mut effects);
             monitor.next_deadline()
         });
-        effects.into_iter().for_each(|effect| self.execute_for_monitor(effect));
+
+        for effect in effects {
+            self.execute_for_monitor(effect);
+        }
     }
 
     fn execute_for_monitor(&mut self, effect: monitor::Effect) {
@@ -606,6 +648,7 @@ impl Executor {
             .shared
             .history
             .record(&handle::Handle { inner: self.node.clone() }.sample(unix_s));
+
         let others: Vec<NodeId> =
             self.node.shared.monitor.with(|monitor| monitor.clocks().others().collect());
         self.node.shared.monitoring.forget(now, &others);
@@ -637,11 +680,10 @@ impl Executor {
         if self.position == 0 {
             self.record_history(now);
         }
-        if self
-            .node
-            .peer_directory
-            .known(|known| known.must_stop(now, self.node.config.timing.election_max))
-        {
+
+        let election_max = self.node.config.timing.election_max;
+        if self.node.peer_directory.known(|known| known.must_stop(now, election_max)) {
+            // The first failure is kept, so this is logged only once.
             if self.node.shared.failure.borrow().is_none() {
                 self.report_uncopied();
             }
@@ -650,12 +692,15 @@ impl Executor {
         self.node.shared.set_leaving(self.node.peer_directory.known(|known| known.is_leaving()));
     }
 
-    /// Updates what follows from the state of the shards. An idle worker skips this.
+    /// Updates what follows from the state of the shards. An idle executor skips this.
     fn publish_shards(&mut self) {
         let needs = self.core.needs();
         self.needed.clone_from(&needs.members);
         self.node.peer_directory.set_needs(self.position, needs);
-        self.stalls.iter().for_each(|stalls| stalls.set_keepalives(&self.core));
+        if let Some(stalls) = &self.stalls {
+            stalls.set_keepalives(&self.core);
+        }
+
         for shard in self.core.changed_shards() {
             if let Some(shared) = self.shards.get(&shard.id()).map(|handle| &handle.group) {
                 publish_shard(shared, shard, &self.node);
@@ -680,6 +725,8 @@ struct Round {
 }
 
 fn publish_shard(shared: &GroupShared, shard: &Shard, node: &HandleInner) {
-    shard.replica().into_iter().for_each(|replica| shared.update_from_replica(replica));
+    if let Some(replica) = shard.replica() {
+        shared.update_from_replica(replica);
+    }
     publish_status(shared, shard.status(), &node.peer_directory);
 }

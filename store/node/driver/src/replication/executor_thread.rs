@@ -93,13 +93,16 @@ impl ExecutorThread {
             stalls,
             ..
         } = self;
+
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .event_interval(SOCKET_POLL_INTERVAL)
+            // Before this thread sleeps, it runs the actors that it has given work to.
             .on_thread_park(actors::run_notified)
             .build()
             .map_err(StartError::System)?;
         self.runtime.set(runtime.handle().clone()).expect("it starts once");
+
         threads.spawn("executor", move || {
             let local = tokio::task::LocalSet::new();
             local.block_on(&runtime, async move {
@@ -108,10 +111,12 @@ impl ExecutorThread {
                     ..introduction(&default_keyspace.node)
                 };
                 let runs_commands = kind == WorkerKind::Leaderless;
+
                 for task in tasks {
                     tokio::task::spawn_local(task);
                 }
                 receive_from_peers(ports, &workers, &default_keyspace, &security);
+
                 let clock = default_keyspace.node.clock;
                 let peers = Peers::new(default_keyspace.node.clone(), hello, security, senders);
                 let running = Executor::new(

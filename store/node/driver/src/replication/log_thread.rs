@@ -1,6 +1,6 @@
 //! The log thread: one write-ahead log for all groups of a node, with group commit.
 //!
-//! During a sync, new appends of all groups wait in the channel. The next sync covers all of them.
+//! During a sync, new appends of all groups wait in the queue. The next sync covers all of them.
 //! So the slower the disk is, the larger are the batches.
 
 use crate::clock::Clock;
@@ -94,12 +94,15 @@ impl LogSender {
             job,
             LogJob::Change(LogChange::RecordCommit { .. } | LogChange::Compact { .. }, _)
         );
+
         // The queue is closed if the log has stopped and reported a failure. Then nothing is
         // reported as durable any more.
         self.log.jobs.push(job);
         if is_awaited {
             self.log.has_awaited.store(true, Ordering::SeqCst);
         }
+
+        // The log thread wakes up by itself for delayed appends, and takes this job with them.
         if !self.log.has_only_delayed() {
             actors::notify(&self.actor, 1);
         }
@@ -146,11 +149,13 @@ impl SharedLog {
         actors::wake_notified();
     }
 
+    /// Whether delayed appends wait, and no job that anybody awaits.
     fn has_only_delayed(&self) -> bool {
         self.has_delayed.load(Ordering::SeqCst) && !self.has_awaited.load(Ordering::SeqCst)
     }
 
     fn write(&self, writer: &mut LogWriter) -> Result<(), WalError> {
+        // The flags are cleared before the queue is read, so a later job sets them again.
         self.has_awaited.store(false, Ordering::SeqCst);
         self.has_delayed.store(false, Ordering::SeqCst);
         writer.write(&self.jobs)
@@ -159,17 +164,20 @@ impl SharedLog {
     /// Writes the waiting jobs, or does maintenance. Returns how long the thread can sleep. `None`:
     /// the log has stopped.
     fn run_on_own_thread(&self) -> Option<Duration> {
+        // Delayed appends are collected, until a job arrives that somebody awaits.
         let begun_at = Instant::now();
         while self.has_only_delayed()
             && let Some(left) = DELAY.checked_sub(begun_at.elapsed())
         {
             thread::park_timeout(left);
         }
+
         if self.jobs.len() > 0 {
             // Other threads that wait for this processor run first, so that this sync also covers
             // their appends.
             thread::yield_now();
         }
+
         let mut locked =
             self.writer.lock().expect("if another thread panics here, so does this one");
         let writer = locked.as_mut()?;
@@ -179,20 +187,23 @@ impl SharedLog {
         if !must_stop {
             return Some(idle_time);
         }
+
         let LogWriter { log, exits, shared, .. } = locked.take()?;
-        log.close().inspect_err(|error| fail(error, &exits, &shared)).ok();
+        if let Err(error) = log.close() {
+            fail(&error, &exits, &shared);
+        }
         None
     }
 }
 
 /// After an error, the log takes no more writes.
 fn checked<T>(writer: &mut Option<LogWriter>, done: Result<T, WalError>) -> Option<T> {
-    done.inspect_err(|error| {
-        if let Some(writer) = writer.take() {
-            fail(error, &writer.exits, &writer.shared);
-        }
-    })
-    .ok()
+    if let Err(error) = &done
+        && let Some(writer) = writer.take()
+    {
+        fail(error, &writer.exits, &writer.shared);
+    }
+    done.ok()
 }
 
 impl Actor for SharedLog {
@@ -200,6 +211,8 @@ impl Actor for SharedLog {
         if !may_block_on_disk || self.has_only_delayed() {
             return false;
         }
+
+        // This thread has clients, so it writes only a short batch, and only to a fast disk.
         let Ok(mut locked) = self.writer.try_lock() else { return false };
         let Some(writer) = locked.as_mut().filter(|writer| writer.write_time < INLINE_WRITE_MAX)
         else {
@@ -208,10 +221,13 @@ impl Actor for SharedLog {
         if self.jobs.sum(LogJob::len_bytes) > INLINE_LEN_MAX_BYTES {
             return false;
         }
-        let is_maintained = writer.needs_maintenance;
+
+        // The log thread has a timer only while maintenance is pending. Otherwise, it must be
+        // woken, so that it does the maintenance for this write.
+        let has_timer = writer.needs_maintenance;
         let done = self.write(writer);
         let must_stop = writer.must_stop;
-        checked(&mut locked, done).is_some() && is_maintained && !must_stop
+        checked(&mut locked, done).is_some() && has_timer && !must_stop
     }
 
     fn wake(&self) {
@@ -223,7 +239,7 @@ impl Actor for SharedLog {
 pub struct LogWriter {
     log: Log,
     exits: BTreeMap<GroupId, Exit>,
-    /// Those of the current batch. After an error, they stay until the failure is recorded.
+    /// The barriers of the current batch. After an error, they stay until the failure is recorded.
     barriers: Vec<(Option<GroupId>, Done)>,
     clock: Clock,
     shared: Arc<NodeShared>,
@@ -271,23 +287,30 @@ impl LogWriter {
                     changes.push(change);
                     all_traced.extend(traced);
                 }
+                // These wait for the sync, because they can refer to appends of this batch.
                 LogJob::Read { .. } | LogJob::Locate { .. } => reads.push(job),
                 LogJob::Limit(limits) => {
-                    self.log.wal().into_iter().for_each(|wal| wal.set_retention_limits(limits));
+                    if let Some(wal) = self.log.wal() {
+                        wal.set_retention_limits(limits);
+                    }
                 }
-                LogJob::Open { group, exit } => drop(self.exits.insert(group, exit)),
+                LogJob::Open { group, exit } => {
+                    self.exits.insert(group, exit);
+                }
                 LogJob::Barrier { closed, done } => {
-                    changes.extend(closed.map(|group| LogChange::Forget { group }));
+                    if let Some(group) = closed {
+                        changes.push(LogChange::Forget { group });
+                    }
                     self.barriers.push((closed, done));
                 }
                 LogJob::Segments { found } => {
-                    drop(
-                        found
-                            .try_send(self.log.wal().map(|wal| wal.segments()).unwrap_or_default()),
-                    );
+                    let segments = self.log.wal().map(|wal| wal.segments()).unwrap_or_default();
+                    let _ = found.try_send(segments);
                 }
                 LogJob::ReplaceSegments => {
-                    self.log.wal().map_or(Ok(()), quorate_storage::Wal::replace_segments)?;
+                    if let Some(wal) = self.log.wal() {
+                        wal.replace_segments()?;
+                    }
                     self.publish_sizes();
                 }
                 LogJob::Stop => self.must_stop = true,
@@ -296,6 +319,7 @@ impl LogWriter {
         if count == 0 {
             return Ok(());
         }
+
         let mut reporter = Reporter {
             exits: &self.exits,
             shared: &self.shared,
@@ -305,11 +329,16 @@ impl LogWriter {
         };
         let begun_at = self.clock.now();
         self.log.write_batch(changes, &mut reporter)?;
-        reads.into_iter().for_each(|job| locate(&mut self.log, job));
+
+        for job in reads {
+            locate(&mut self.log, job);
+        }
         for group in self.barriers.iter().filter_map(|(closed, _)| *closed) {
             self.exits.remove(&group);
         }
+        // The sender of a barrier continues when its `Done` is dropped.
         self.barriers.clear();
+
         self.needs_maintenance = true;
         self.batches_since += 1;
         self.written_at = self.clock.now();
@@ -367,12 +396,14 @@ impl BatchObserver for Reporter<'_> {
         self.shared.meters.pressure.sync_ended(ended - started);
         record_spans(self.shared, &self.traced, started, ended, self.appends);
         self.shared.log_syncs.fetch_add(1, Ordering::Relaxed);
+
         let is_one_group = groups.len() == 1;
         for (group, Durable { write, mut then }) in groups {
             let Some((inbox, peers)) = self.exits.get(&group) else { continue };
             // The executor must know of a durable write before peers do, because their next
             // messages may refer to it.
             inbox.complete(Event::Input(Input::Persisted { group, write }));
+
             // Peers wait for these messages, so they bypass the executor. Messages of several
             // groups go through the executor, because it sends all of them with one system call.
             then.retain(|(to, group, message)| {
@@ -397,7 +428,7 @@ fn locate(log: &mut Log, job: LogJob) {
                 let _ = found.send(wal.locate(group, first, last));
             }
         }
-        _ => unreachable!("it reads nothing"),
+        _ => unreachable!("only jobs that read are located"),
     }
 }
 

@@ -104,6 +104,8 @@ impl PeerSenders {
         let Some(connections) = self.0.hold().clone() else { return false };
         let Some(direct) = connections.senders.get(&to) else { return false };
         let Some(via) = connections.detours.via(to) else { return direct.send_now(messages) };
+
+        // The link is broken, so each message travels in an envelope through the relay.
         let wrap = |(group, message)| {
             let mut body = Vec::new();
             put_message(group, message, direct.stamp(), &mut body);
@@ -121,6 +123,7 @@ pub struct Peers {
     hello: Hello,
     security: PeerSecurity,
     node: Arc<HandleInner>,
+    /// The urgent and the bulk connection to each peer.
     links: BTreeMap<NodeId, [Outgoing; 2]>,
     detours: Detours,
     /// The encoding of the last message that `detours` needed.
@@ -171,21 +174,21 @@ impl Peers {
             Some(addresses) => links[0].addresses() == addresses,
             None => needed.is_none_or(|needed| needed.contains(id)),
         });
+
         for (to, addresses) in addresses {
             if !self.links.contains_key(to) {
-                self.links.insert(
-                    *to,
-                    [
-                        self.dial(*to, addresses, Priority::Urgent),
-                        self.dial(*to, addresses, Priority::Bulk),
-                    ],
-                );
+                let urgent = self.dial(*to, addresses, Priority::Urgent);
+                let bulk = self.dial(*to, addresses, Priority::Bulk);
+                self.links.insert(*to, [urgent, bulk]);
             }
         }
+
         let bootstrap_id = self.node.peer_directory.bootstrap_id();
         if self.bootstrap_id != bootstrap_id {
             self.bootstrap_id = bootstrap_id;
-            self.links.values().flatten().for_each(|link| link.send_bootstrap_id(bootstrap_id));
+            for link in self.links.values().flatten() {
+                link.send_bootstrap_id(bootstrap_id);
+            }
         }
     }
 
@@ -212,6 +215,8 @@ impl Peers {
         for (next, envelope) in self.detours.set_routes(now, self.bootstrap_id, &routes) {
             self.send_directly(next, DEFAULT_GROUP, &envelope);
         }
+
+        // Other threads get a copy of the routes, so that they need no lock of the executor.
         let senders: BTreeMap<_, _> =
             self.links.iter().map(|(to, [urgent, _])| (*to, urgent.sender().clone())).collect();
         let mut detours = Detours::new(node.me);
@@ -222,10 +227,12 @@ impl Peers {
 
     /// Sends a report of the monitor on the direct link.
     pub fn send_report(&mut self, to: NodeId, report: Report) {
+        // Without a direct link, there is no handshake that tells the peer these addresses.
         if self.detours.via(to).is_some() {
             let client_urls = self.hello.client_urls.clone();
             self.send(to, DEFAULT_GROUP, &PeerMessage::Introduction { client_urls });
         }
+
         // A report without a connection must not count as a dropped message.
         if self.links.get(&to).is_some_and(|[urgent, _]| urgent.is_connected()) {
             self.send_directly(to, DEFAULT_GROUP, &PeerMessage::Links(report));
@@ -283,11 +290,14 @@ impl Peers {
         }
     }
 
+    /// Queues a message for `to`, or for the relay of its detour. Returns whether it was queued.
     fn send_on_route(&mut self, to: NodeId, group: GroupId, message: &PeerMessage) -> bool {
         let via = self.detours.via(to);
         if via.is_none() && !Detours::may_keep(message) {
             return self.send_directly(to, group, message);
         }
+
+        // An envelope needs the encoded message, and so does a later repetition on a detour.
         let Some(direct) = connection(&self.links, to, message) else { return false };
         let sent = direct.sender().stamp();
         self.body.clear();
@@ -297,6 +307,7 @@ impl Peers {
             self.detours.keep(sent.at, to, message, &self.body, is_queued);
             return is_queued;
         };
+
         let body = Bytes::from(std::mem::take(&mut self.body));
         let is_queued =
             self.send_directly(via, DEFAULT_GROUP, &self.detours.wrap(to, message, body.clone()));
@@ -318,8 +329,8 @@ impl Peers {
 
     /// Writes the queued messages, as far as the sockets accept them now.
     pub fn flush(&self) {
-        for connections in self.links.values() {
-            connections.iter().for_each(Outgoing::flush);
+        for connection in self.links.values().flatten() {
+            connection.flush();
         }
     }
 
@@ -363,11 +374,8 @@ pub fn receive_from_peers(
         };
         match tokio::net::TcpListener::from_std(port) {
             Ok(listener) => {
-                drop(tokio::task::spawn_local(accept_peers(
-                    listener,
-                    config.handshakes_max(count),
-                    accepted,
-                )));
+                let handshakes_max = config.handshakes_max(count);
+                tokio::task::spawn_local(accept_peers(listener, handshakes_max, accepted));
             }
             Err(error) => tracing::error!(%error, "cannot listen for peers"),
         }

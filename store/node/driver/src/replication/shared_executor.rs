@@ -30,6 +30,7 @@ impl SharedExecutor {
         self.set(Some(Running { executor, wakes_at: Time::default(), runs_commands }));
         let sleep = sync::sleep(Duration::ZERO);
         tokio::pin!(sleep);
+
         while let Some((wakes_at, is_idle)) = self.run_on_own_thread() {
             if is_idle {
                 sleep.as_mut().reset(clock.instant(wakes_at).into());
@@ -77,6 +78,8 @@ impl Actor for SharedExecutor {
         let Some(Running { executor, wakes_at, runs_commands: false }) = running.as_mut() else {
             return false;
         };
+
+        // Its own thread must stop it, take the remaining events, or sleep for a shorter time.
         executor.run_waiting() && executor.is_idle() && executor.next_deadline() >= *wakes_at
     }
 

@@ -55,7 +55,7 @@ sync::thread_local! {
 /// Call this after giving `actor` this number of jobs. Work that is cheaper on this thread counts
 /// as 0.
 pub fn notify(actor: &Arc<dyn Actor>, jobs: usize) {
-    let is_late = NOTIFIED.with_borrow_mut(|notified| {
+    let has_many_jobs = NOTIFIED.with_borrow_mut(|notified| {
         let notified = notified.as_mut()?;
         let is_same =
             |other: &Arc<dyn Actor>| std::ptr::addr_eq(Arc::as_ptr(other), Arc::as_ptr(actor));
@@ -65,9 +65,11 @@ pub fn notify(actor: &Arc<dyn Actor>, jobs: usize) {
         notified.jobs += jobs;
         Some(notified.jobs >= JOBS_MAX)
     });
-    match is_late {
+
+    match has_many_jobs {
         Some(true) => wake_notified(),
         Some(false) => {}
+        // This thread runs no actors, so it would never do the work.
         None => actor.wake(),
     }
 }
@@ -83,8 +85,10 @@ pub fn count_request() -> usize {
 }
 
 /// Runs the actors that this thread has given work to. The event loops that serve clients call this
-/// whenever they are about to sleep. With a single request, nothing else can be done during a sync.
-/// Several requests are worth waking the log thread.
+/// whenever they are about to sleep.
+///
+/// After a single request, this thread may also sync the log, because it has nothing else to do.
+/// After several ones, it wakes the log thread.
 pub fn help_before_sleep() {
     let is_alone = NOTIFIED.with_borrow_mut(|notified| {
         let notified = notified.get_or_insert_default();
@@ -119,8 +123,9 @@ fn run(may_block_on_disk: bool) {
         runs += 1;
         let has_time =
             runs <= UNTIMED_RUNS || begun_at.get_or_insert_with(Instant::now).elapsed() < DELAY_MAX;
+
         let _guard = WakeOnPanic(&*actor);
-        // No other actor may wait behind the disk.
+        // Only the last actor may use the disk, so that no other one waits behind it.
         if !has_time || !actor.try_run(may_block_on_disk && is_last) {
             bug!(
                 BUSY_ACTOR_NOT_WOKEN,
@@ -140,6 +145,7 @@ pub fn run_on_own_thread<T>(jobs: &JobQueue<T>, run: impl Fn() -> Option<Duratio
         if jobs.len() == 0 {
             run_notified();
         } else {
+            // This thread has more work of its own, so the other actors run in parallel.
             wake_notified();
         }
         jobs.sleep(idle_time);
@@ -167,12 +173,18 @@ pub fn wake_notified() {
     }
 }
 
-/// The next actor, and whether it is the last one.
+/// Takes the next actor, and returns whether it is the last one. From the first call on, this
+/// thread runs actors inline.
 fn next() -> Option<(Arc<dyn Actor>, bool)> {
     NOTIFIED.with_borrow_mut(|notified| {
         let Notified { actors, jobs, due_at, .. } = notified.get_or_insert_default();
         *due_at = None;
         *jobs = 0;
-        (!actors.is_empty()).then(|| (actors.remove(0), actors.is_empty()))
+
+        if actors.is_empty() {
+            return None;
+        }
+        let actor = actors.remove(0);
+        Some((actor, actors.is_empty()))
     })
 }

@@ -73,11 +73,14 @@ impl ApplySender {
     /// Sends a job. The number of waiting jobs is limited by the Raft cores (committed but
     /// unapplied entries), by the number of watch streams, and by the request limit of each stream.
     pub fn send(&self, job: ApplyJob) {
-        let is_request =
-            matches!(job.input, MachineInput::Redis { message: ToMachine::Execute { .. }, .. });
+        // The claim comes before the job, so that the thread that executes the job can release it.
         if must_not_be_overtaken(&job.input) {
             self.machine.claims.fetch_add(1, Ordering::SeqCst);
         }
+
+        // A Redis request is cheaper on this thread, so it does not count towards a wake-up.
+        let is_request =
+            matches!(job.input, MachineInput::Redis { message: ToMachine::Execute { .. }, .. });
         self.machine.jobs.push(Some(job));
         actors::notify(&self.actor, usize::from(!is_request));
     }
@@ -175,6 +178,8 @@ impl SharedMachine {
         }
     }
 
+    /// Locks the machine for a thread with other work. `None` if the machine is claimed, or if the
+    /// lock is not free within [`LOCK_WAIT_MAX`].
     #[inline]
     fn lock_inline(&self) -> Option<MutexGuard<'_, Option<Applier>>> {
         let mut since = None;
@@ -198,18 +203,22 @@ impl SharedMachine {
         let mut applier =
             self.applier.lock().expect("if another thread panics here, so does this one");
         let applier = applier.as_mut()?;
+
         if let Some(job) = self.jobs.pop() {
             let job = join(job?, &self.jobs);
             let has_claim = must_not_be_overtaken(&job.input);
             applier.step(job);
-            self.claims.fetch_sub(has_claim.into(), Ordering::SeqCst);
+            let claims = self.claims.fetch_sub(has_claim.into(), Ordering::SeqCst);
+            debug_assert!(claims > u32::from(has_claim), "this thread keeps its own claim");
         }
+
         // Runs after every job, so that a constantly full queue delays neither watchers nor leases.
         if applier.next_deadline().is_some_and(|deadline| deadline <= applier.clock.now()) {
             // Other actors may be waiting for the results of the previous job.
             actors::wake_notified();
             applier.step(ApplyJob::new(MachineInput::Tick));
         }
+
         applier.wakes_at = applier.next_deadline().unwrap_or(Time(u64::MAX));
         Some(applier.wakes_at)
     }
@@ -225,12 +234,16 @@ impl Task for SharedMachine {
                 return self.end();
             };
             self.claims.fetch_sub(1, Ordering::SeqCst);
+
+            // This thread has more work of its own, so the other actors run in parallel.
             if self.jobs.len() > 0 || wakes_at == Time(0) {
                 actors::wake_notified();
                 continue;
             }
+
             actors::run_notified();
             self.set_timer(wakes_at);
+            // The actors that this thread has just run may have sent further jobs.
             if self.jobs.len() == 0 && self.state.try_release() {
                 return;
             }
@@ -247,6 +260,7 @@ impl Actor for SharedMachine {
     fn try_run(&self, may_block_on_disk: bool) -> bool {
         let Some(mut applier) = self.lock_inline() else { return false };
         let Some(applier) = applier.as_mut() else { return false };
+
         for taken in 0.. {
             let Some(job) = self.jobs.pop() else { break };
             match job.map(|job| join(job, &self.jobs)) {
@@ -257,17 +271,20 @@ impl Actor for SharedMachine {
                 {
                     applier.run(job, Some(INLINE_STEPS));
                 }
+                // The machine's own thread continues with this job, or with the order to stop.
                 job => {
                     self.jobs.put_back(job);
                     return false;
                 }
             }
         }
-        if matches!(&applier.hosted, Some(HostedMachine { machine: Machine::Redis(machine), .. }) if machine.has_open_work())
-        {
+
+        if applier.has_open_work() {
             applier.run(ApplyJob::new(MachineInput::Tick), Some(INLINE_STEPS));
         }
+
         match applier.next_deadline() {
+            // Work that is due now can take long, so it belongs to the machine's own thread.
             Some(deadline) if deadline <= applier.inline.now => return false,
             Some(deadline) if deadline < applier.wakes_at => {
                 applier.wakes_at = deadline;
@@ -349,13 +366,19 @@ fn replaces_tables(input: &MachineInput) -> bool {
 }
 
 impl Applier {
+    /// Whether inline requests have left work for the next step of the machine.
+    fn has_open_work(&self) -> bool {
+        let machine = self.hosted.as_ref().map(|hosted| &hosted.machine);
+        matches!(machine, Some(Machine::Redis(machine)) if machine.has_open_work())
+    }
+
     fn can_step_inline(&self, input: &MachineInput, may_block_on_disk: bool) -> bool {
         let Some(HostedMachine { machine, guard, .. }) = &self.hosted else { return false };
         let is_guarded = matches!(input, MachineInput::Apply { .. }) && guard.is_active();
         !is_guarded && machine.can_step_inline(input, INLINE_STEPS, may_block_on_disk)
     }
 
-    /// Also returns whether the machine needs a step at the end of this thread's turn.
+    /// Also returns whether the machine needs a step before this thread sleeps.
     #[inline]
     fn execute_inline(
         &mut self,
@@ -366,12 +389,15 @@ impl Applier {
         else {
             return (None, false);
         };
+
+        // Another thread may have run the machine since this one has read the clock.
         let now = now.max(self.inline.now);
         self.inline.now = now;
         if now >= self.inline.wall_clock_due_at {
             self.inline.wall_clock_due_at = now + WALL_CLOCK_INTERVAL;
             machine.set_unix_time(now, self.clock.unix());
         }
+
         self.inline.requests = (self.inline.requests + 1) % MEASURED_ONE_IN;
         let begun_at = (self.inline.requests == 0).then(Instant::now);
         let steps = machine.steps();
@@ -383,11 +409,13 @@ impl Applier {
                 LoadMeter::sample_of(now, std::slice::from_ref(request)),
             );
         }
+
         let has_open_work = machine.has_open_work();
         if !self.effects.is_empty() {
             let group = group.clone();
             self.execute(&group);
         }
+
         let response = executed.map(|executed| match executed {
             Executed::Ready(response) => InlineResponse::Ready(response),
             Executed::Held(body, ticket) => InlineResponse::Held(
@@ -428,6 +456,7 @@ impl Applier {
                 );
             }
         };
+
         let mut unwatched = Vec::new();
         for mut entry in entries {
             let Some((id, command)) = self.guard().and_then(|guard| guard.screen(&mut entry))
@@ -435,6 +464,7 @@ impl Applier {
                 unwatched.push(entry);
                 continue;
             };
+
             apply(self, std::mem::take(&mut unwatched));
             let summary = || EntrySummary::of_command(&command);
             let Some(guard) = self.guard().cloned() else { return };
@@ -446,11 +476,13 @@ impl Applier {
         apply(self, unwatched);
     }
 
+    /// Executes one job and its effects. Without an `allowance`, this can take any time.
     fn run(&mut self, job: ApplyJob, allowance: Option<u64>) {
         let now = self.clock.now();
         self.inline.now = now;
         let traced = self.traced(&job);
         let Some(hosted) = &mut self.hosted else { return };
+
         let effects = &mut self.effects;
         let applies = matches!(job.input, MachineInput::Apply { .. });
         let sample = LoadMeter::sample(now, &job.input);
@@ -458,6 +490,7 @@ impl Applier {
         if replaces {
             hosted.group.set_reloading(true);
         }
+
         if let Err(failure) = hosted.machine.step_within(now, job.input, allowance, effects) {
             let failure = NodeFailure::Machine {
                 keyspace: hosted.group.name().into(),
@@ -466,12 +499,14 @@ impl Applier {
             self.shared.fail(failure);
             let group = hosted.group.id;
             self.hosted = None;
+            // The connections that wait for tickets get an unknown outcome.
             self.inline.tickets = AwaitedTickets::default();
             effects.clear();
             self.report(Input::MachineFailed { group });
             return;
         }
         hosted.group.update_from_machine(&hosted.machine);
+
         let took = self.clock.now().since(now);
         hosted.group.activity.load.note(took, sample);
         if applies {
@@ -482,10 +517,12 @@ impl Applier {
             // Other requests have waited for this step.
             self.shared.meters.pressure.apply.note(took);
         }
+
         if replaces {
             hosted.group.set_reloading(false);
             hosted.group.set_persist_handle(hosted.machine.persist_handle());
         }
+
         let group = hosted.group.clone();
         self.execute(&group);
         self.record_spans(&traced, job.sent_at, now);
@@ -552,6 +589,8 @@ impl Applier {
             }
         }
         self.effects = effects;
+
+        // The new view is published by now, so a client can read its own write.
         self.shared.waiters.complete_all(completions);
         if !messages.is_empty() {
             group.deliver(messages.into_iter());
@@ -580,11 +619,13 @@ fn join(mut job: ApplyJob, jobs: &Jobs) -> ApplyJob {
         }
         match jobs.pop() {
             Some(Some(ApplyJob { input, sent_at, permit })) => {
+                // `join` returns an input that it cannot add.
                 if let Some(input) = job.input.join(input) {
                     jobs.put_back(Some(ApplyJob { input, sent_at, permit }));
                     break;
                 }
             }
+            // The order to stop stays in the queue.
             Some(None) => {
                 jobs.put_back(None);
                 break;

@@ -17,7 +17,7 @@ const PEERS_LEN: usize = 4096;
 const ROUND_LEN: usize = 1024;
 
 pub enum Event {
-    /// An input for the node.
+    /// An input for the core of the executor.
     Input(Input),
     /// A write of a client, with the time of the request.
     Write(GroupId, WriteRequest, Time),
@@ -76,6 +76,7 @@ impl Inbox {
             TrySendError::Full(_) => RequestFailure::Overloaded,
             TrySendError::Closed(_) => RequestFailure::Stopped,
         })?;
+
         actors::notify(&self.executor, 1);
         Ok(())
     }
@@ -87,7 +88,8 @@ impl Inbox {
         actors::notify(&self.executor, 1);
     }
 
-    /// Adds the completion of a request of the executor itself, which limits their number.
+    /// Adds an event from another part of this node, such as the result of a log write. This queue
+    /// has no limit, because the executor limits the work that it starts.
     pub fn complete(&self, event: Event) {
         // The queue is closed when the node is stopping.
         let _ = self.completions.send(event);
@@ -120,10 +122,12 @@ impl InboxReceiver {
             let Ok(event) = self.peers.try_recv() else { break };
             events.push(event);
         }
+
         for _ in 0..ROUND_LEN {
             let Ok(event) = self.requests.try_recv() else { break };
             events.push(event);
         }
+
         // Completions are taken last and handled first. So if a peer that was informed of a durable
         // write refers to it, this executor already knows that the write is durable.
         events.splice(0..0, std::iter::from_fn(|| self.completions.try_recv().ok()));

@@ -1,4 +1,7 @@
 //! The queue of an actor that has its own thread, but that other threads can run inline.
+//!
+//! **Invariant:** a sender adds its job before it wakes the thread, and the thread looks at the
+//! queue before it sleeps. A wake-up between that look and the sleep ends the sleep at once.
 
 use crate::runtime::sync::thread::{self, Thread};
 use crate::runtime::sync::{Lock, Mutex};
@@ -27,6 +30,7 @@ impl<J> JobQueue<J> {
         }
     }
 
+    /// Adds a job before all others, or drops it after the thread has ended.
     pub fn put_back(&self, job: J) {
         if let Some(jobs) = &mut *self.jobs.hold() {
             jobs.push_front(job);
@@ -41,8 +45,8 @@ impl<J> JobQueue<J> {
         self.jobs.hold().as_ref().map_or(0, VecDeque::len)
     }
 
-    pub fn sum(&self, of: impl Fn(&J) -> usize) -> usize {
-        self.jobs.hold().iter().flatten().map(of).sum()
+    pub fn sum(&self, measure: impl Fn(&J) -> usize) -> usize {
+        self.jobs.hold().iter().flatten().map(measure).sum()
     }
 
     /// Removes the waiting jobs for which `keep` returns false. It may change the others.
@@ -64,6 +68,7 @@ impl<J> JobQueue<J> {
 
     /// Wakes the thread, so that it polls the queue.
     pub fn wake(&self) {
+        // A thread that has not started yet looks at the queue before its first sleep.
         if let Some(thread) = self.thread.get() {
             thread.unpark();
         }

@@ -39,8 +39,8 @@ type Timers = BTreeMap<(Time, GroupId), Weak<dyn Task>>;
 
 struct PoolState {
     ready: VecDeque<Arc<dyn Task>>,
-    /// The one that has worked last is at the end. It gets the next task, so that the others can
-    /// end.
+    /// The thread that has worked last is at the end. It gets the next task, so that the others
+    /// can end.
     idle: Vec<Thread>,
     /// Whether a thread is on its way to `ready`. It calls the next one if more tasks wait then. So
     /// a burst of short tasks needs few wake-ups.
@@ -61,6 +61,7 @@ impl Pool {
         });
         let timers = Mutex::new(Some(Timers::new()));
         let pool = Arc::new(Pool { clock, state, timers, timers_changed: Condvar::new() });
+
         let of_timers = pool.clone();
         let of_work = pool.clone();
         let started = {
@@ -82,6 +83,7 @@ impl Pool {
         }
     }
 
+    /// Wakes or starts a thread if a task waits, unless one is on its way.
     fn call_thread(self: &Arc<Self>, mut state: MutexGuard<'_, PoolState>) {
         let PoolState { ready, idle, is_calling, threads: Some(threads) } = &mut *state else {
             return;
@@ -89,10 +91,12 @@ impl Pool {
         if ready.is_empty() || std::mem::replace(is_calling, true) {
             return;
         }
+
         if let Some(thread) = idle.pop() {
             drop(state);
             return thread.unpark();
         }
+
         let pool = self.clone();
         if let Err(error) = threads.spawn("apply", move || pool.work()) {
             *is_calling = false;
@@ -104,7 +108,11 @@ impl Pool {
     pub fn set_timer(&self, group: GroupId, before: Option<Time>, at: Time, task: Weak<dyn Task>) {
         let mut timers = self.timers.hold();
         let Some(timers) = timers.as_mut() else { return };
-        before.into_iter().for_each(|before| drop(timers.remove(&(before, group))));
+        if let Some(before) = before {
+            timers.remove(&(before, group));
+        }
+
+        // The thread of the timers sleeps until the first one expires.
         if timers.first_key_value().is_none_or(|((first, _), _)| at < *first) {
             self.timers_changed.notify_one();
         }
@@ -115,11 +123,17 @@ impl Pool {
     pub fn stop(&self) {
         *self.timers.hold() = None;
         self.timers_changed.notify_one();
+
         let mut state = self.state.hold();
         let threads = state.threads.take();
-        state.idle.drain(..).for_each(|thread| thread.unpark());
+        for thread in state.idle.drain(..) {
+            thread.unpark();
+        }
         drop(state);
-        threads.into_iter().for_each(|mut threads| threads.join());
+
+        if let Some(mut threads) = threads {
+            threads.join();
+        }
     }
 
     fn work(self: &Arc<Self>) {
@@ -139,8 +153,9 @@ impl Pool {
                 .and_then(|_| state.idle.iter().rposition(|thread| thread.id() == me.id()));
             // This thread was called if it is no longer listed as idle.
             state.is_calling &= idle_since.is_none() || place.is_some();
+
             match place {
-                // No task was pushed for this thread.
+                // This thread has been idle for long, and another idle one remains.
                 Some(place)
                     if state.idle.len() > 1
                         && idle_since.is_some_and(|at: Instant| at.elapsed() >= IDLE_MAX) =>
@@ -148,6 +163,7 @@ impl Pool {
                     state.idle.remove(place);
                     return None;
                 }
+                // The thread has woken up without a call, and sleeps again.
                 Some(_) => {}
                 None if state.threads.is_none() || !state.ready.is_empty() => {
                     let task = state.ready.pop_front();
@@ -160,6 +176,7 @@ impl Pool {
                     idle_since = Some(Instant::now());
                 }
             }
+
             drop(state);
             thread::park_timeout(IDLE_MAX);
         }
@@ -172,8 +189,11 @@ impl Pool {
                 timers.first_key_value().map_or(IDLE_MAX, |((at, _), _)| self.clock.until(*at));
             if wait.is_zero() {
                 let task = timers.pop_first().and_then(|(_, task)| task.upgrade());
+                // The task takes the lock of its own timer, which comes before this one.
                 drop(locked);
-                task.into_iter().for_each(|task| task.on_timer());
+                if let Some(task) = task {
+                    task.on_timer();
+                }
                 locked = self.timers.hold();
             } else {
                 locked = self

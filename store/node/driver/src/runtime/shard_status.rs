@@ -14,6 +14,7 @@ pub fn publish_status(shared: &GroupShared, status: ShardStatus, peer_directory:
                 "this replica is repaired"
             );
         }
+
         let keyspace =
             if old.catching_up == status.catching_up { String::new() } else { shared.name() };
         log_catching_up(&keyspace, &old.catching_up, &status.catching_up, |transfer| {
@@ -23,6 +24,7 @@ pub fn publish_status(shared: &GroupShared, status: ShardStatus, peer_directory:
                 .find(|member| member.id == transfer.member && !member.name.is_empty());
             member.map_or_else(|| transfer.member.to_string(), |member| member.name)
         });
+
         let changed = *old != status;
         *old = status;
         changed
@@ -36,24 +38,26 @@ fn log_catching_up(
     now: &[CatchUp],
     name: impl Fn(&CatchUp) -> String,
 ) {
-    for one in now {
-        let was = before.iter().find(|was| was.member == one.member);
-        let CatchUp { lag, received_bytes, written_bytes_per_s, .. } = *one;
-        let source = if one.snapshot.is_some() { "snapshot" } else { "log" };
+    for current in now {
+        let was = before.iter().find(|was| was.member == current.member);
+        let CatchUp { lag, received_bytes, written_bytes_per_s, .. } = *current;
+        let source = if current.snapshot.is_some() { "snapshot" } else { "log" };
         let rates =
             |transfer: &CatchUp| (transfer.received_bytes_per_s, transfer.written_bytes_per_s);
         if was.is_none() {
-            tracing::info!(keyspace, member = name(one), lag, "a member is catching up");
+            tracing::info!(keyspace, member = name(current), lag, "a member is catching up");
         }
+
+        // The rates change once per measurement, so each measurement is logged once.
         let Some(received_bytes_per_s) =
-            one.received_bytes_per_s.filter(|_| was.map(rates) != Some(rates(one)))
+            current.received_bytes_per_s.filter(|_| was.map(rates) != Some(rates(current)))
         else {
             continue;
         };
-        if one.is_outrun() {
+        if current.is_outrun() {
             tracing::warn!(
                 keyspace,
-                member = name(one),
+                member = name(current),
                 source,
                 lag,
                 received_bytes_per_s,
@@ -63,7 +67,7 @@ fn log_catching_up(
         } else {
             tracing::info!(
                 keyspace,
-                member = name(one),
+                member = name(current),
                 source,
                 lag,
                 received_bytes,
@@ -72,6 +76,7 @@ fn log_catching_up(
             );
         }
     }
+
     for was in before.iter().filter(|was| now.iter().all(|transfer| transfer.member != was.member))
     {
         tracing::info!(

@@ -170,6 +170,7 @@ impl GroupShared {
         let received_bytes = status.copied_len_bytes;
         let before = redis.replica.replace(status);
         drop(redis);
+
         let steps = |len_bytes: u64| len_bytes.div_ceil(PROGRESS_LEN_BYTES);
         if before
             .as_ref()
@@ -181,21 +182,22 @@ impl GroupShared {
                 "the replica is copying the rows that it lacks"
             );
         }
-        match before.as_ref().is_some_and(|before| round > before.row_rounds) {
-            true if is_outrun => tracing::warn!(
+
+        let has_ended_round = before.as_ref().is_some_and(|before| round > before.row_rounds);
+        if has_ended_round && is_outrun {
+            tracing::warn!(
                 keyspace = self.name(),
                 round,
                 "writes outrun this replica while it catches up: write less, or make its link or its disk faster"
-            ),
-            true => {
-                tracing::info!(
-                    keyspace = self.name(),
-                    round,
-                    "the replica has copied the rows that it lacked"
-                );
-            }
-            false => {}
+            );
+        } else if has_ended_round {
+            tracing::info!(
+                keyspace = self.name(),
+                round,
+                "the replica has copied the rows that it lacked"
+            );
         }
+
         if replica.core().has_data() && before.is_some_and(|before| !before.has_data) {
             tracing::info!(keyspace = self.name(), "the replica has its data and serves clients");
         }

@@ -24,31 +24,32 @@ struct Awaited {
     outcome: Outcome,
 }
 
-/// The machine limits their number.
+/// The tickets that connections wait for. The machine limits their number.
 #[derive(Default)]
 pub struct AwaitedTickets(Vec<Awaited>);
 
 impl AwaitedTickets {
-    /// Call this in the task of the connection.
+    /// The future outcome of `ticket`. Call this in the task of the connection.
     pub fn outcome(&mut self, ticket: Ticket, clock: Clock, deadline: Time) -> Outcome {
         let handle = Handle::current();
         let event_loop = handle.id();
-        if let Some(awaited) = self
-            .0
-            .iter()
-            .rfind(|awaited| awaited.ticket == ticket && awaited.event_loop == event_loop)
-        {
+        let is_same =
+            |awaited: &&Awaited| awaited.ticket == ticket && awaited.event_loop == event_loop;
+        if let Some(awaited) = self.0.iter().rfind(is_same) {
             return awaited.outcome.clone();
         }
+
         let (sender, receiver) = oneshot::channel();
         let outcome = Outcome::default();
         self.0.push(Awaited { ticket, event_loop, sender, outcome: outcome.clone() });
+
         let shared = outcome.clone();
         handle.spawn(async move {
             let received =
                 tokio::time::timeout_at(clock.instant(deadline + GRACE).into(), receiver).await;
-            let _ =
-                shared.set(received.ok().and_then(Result::ok).unwrap_or(TicketOutcome::Unknown));
+            // Without a result, the machine is stuck or has stopped.
+            let ended = received.ok().and_then(Result::ok).unwrap_or(TicketOutcome::Unknown);
+            let _ = shared.set(ended);
         });
         outcome
     }

@@ -47,9 +47,12 @@ fn with_turn<T>(keyspace: GroupId, now: Instant, work: impl FnOnce(&mut Turn) ->
 
 /// Counts a request. Returns whether it must [`wait`] before it is executed.
 pub fn must_wait(keyspace: GroupId, now: Instant) -> bool {
+    // The first request after a sleep ends all turns: the loop has served everybody.
     if actors::count_request() == 0 && STEPS.replace(0) >= STEPS_MIN {
         TURNS.with_borrow_mut(Vec::clear);
     }
+
+    // Each connection that waits holds a reference to the line.
     let has_line = |turn: &Turn| turn.line.as_ref().is_some_and(|line| Arc::strong_count(line) > 1);
     STEPS.get() >= STEPS_MIN
         && with_turn(keyspace, now, |turn| now >= turn.ends_at || has_line(turn))
@@ -65,8 +68,11 @@ pub fn note_steps(steps: u64) {
 pub async fn wait(keyspace: GroupId, now: Instant) -> Instant {
     let line = with_turn(keyspace, now, |turn| turn.line.get_or_insert_default().clone());
     let _first = line.lock().await;
+
     let mut now = Instant::now();
     actors::help_if_overdue(now);
+
+    // The event loop serves its other tasks and its sockets before the next turn begins.
     if with_turn(keyspace, now, |turn| now >= turn.ends_at) {
         tokio::task::yield_now().await;
         now = Instant::now();

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
-const SHARDS: usize = 16;
+const STRIPES: usize = 16;
 
 /// How a request was completed.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ fn event_loop() -> Option<Handle> {
 pub struct Waiters {
     first: u64,
     next: AtomicU64,
-    shards: [Mutex<HashMap<u64, Waiter>>; SHARDS],
+    stripes: [Mutex<HashMap<u64, Waiter>>; STRIPES],
 }
 
 impl Waiters {
@@ -64,7 +64,7 @@ impl Waiters {
         Waiters {
             first,
             next: AtomicU64::new(first),
-            shards: std::array::from_fn(|_| Mutex::default()),
+            stripes: std::array::from_fn(|_| Mutex::default()),
         }
     }
 
@@ -73,32 +73,34 @@ impl Waiters {
         self.first
     }
 
-    fn shard(&self, sequence: u64) -> std::sync::MutexGuard<'_, HashMap<u64, Waiter>> {
+    fn stripe(&self, sequence: u64) -> std::sync::MutexGuard<'_, HashMap<u64, Waiter>> {
         // Every change is one call, so the map is valid even if a thread panicked.
-        self.shards[sequence as usize % SHARDS].hold()
+        self.stripes[sequence as usize % STRIPES].hold()
     }
 
     /// Registers a request. Returns its number, and the receiver of its completion. Dropping the
     /// guard forgets the request.
     pub fn register(&self) -> (Waiting<'_>, oneshot::Receiver<Completion>) {
         let mut sequence = self.next.fetch_add(1, Ordering::Relaxed);
+        // The numbers begin at a random one, so they can wrap around to this reserved value.
         if sequence == NO_WAITER {
             sequence = self.next.fetch_add(1, Ordering::Relaxed);
         }
+
         let (sender, receiver) = oneshot::channel();
-        self.shard(sequence).insert(sequence, Waiter { sender, event_loop: event_loop() });
+        self.stripe(sequence).insert(sequence, Waiter { sender, event_loop: event_loop() });
         (Waiting { waiters: self, sequence }, receiver)
     }
 
     /// Forgets a request whose guard was [detached](Waiting::detach).
     pub fn forget(&self, sequence: u64) {
-        self.shard(sequence).remove(&sequence);
+        self.stripe(sequence).remove(&sequence);
     }
 
     /// Ends all waiting requests when the node stops.
     pub fn close(&self) {
-        for shard in &self.shards {
-            shard.hold().clear();
+        for stripe in &self.stripes {
+            stripe.hold().clear();
         }
     }
 
@@ -106,29 +108,36 @@ impl Waiters {
     pub fn complete_all(&self, completions: Vec<(u64, Completion)>) {
         let mut by_event_loop: Vec<(Handle, Vec<Delivery>)> = Vec::new();
         for (sequence, completion) in completions {
-            let Some(Waiter { sender, event_loop }) = self.shard(sequence).remove(&sequence) else {
+            // A request is forgotten when its client stops waiting.
+            let Some(Waiter { sender, event_loop }) = self.stripe(sequence).remove(&sequence)
+            else {
                 continue;
             };
-            match event_loop {
-                // The client may have disconnected at this moment.
-                None => drop(sender.send(completion)),
-                Some(event_loop) => {
-                    match by_event_loop.iter_mut().find(|(other, _)| other.id() == event_loop.id())
-                    {
-                        Some((_, all)) => all.push((sender, completion)),
-                        None => by_event_loop.push((event_loop, vec![(sender, completion)])),
-                    }
-                }
+            let Some(event_loop) = event_loop else {
+                deliver([(sender, completion)]);
+                continue;
+            };
+            match by_event_loop.iter_mut().find(|(other, _)| other.id() == event_loop.id()) {
+                Some((_, all)) => all.push((sender, completion)),
+                None => by_event_loop.push((event_loop, vec![(sender, completion)])),
             }
         }
+
         for (event_loop, all) in by_event_loop {
-            let deliver = |(sender, completion): Delivery| drop(sender.send(completion));
+            // A single completion wakes the thread only once, so it needs no task.
             if all.len() == 1 {
-                all.into_iter().for_each(deliver);
+                deliver(all);
             } else {
-                event_loop.spawn(async move { all.into_iter().for_each(deliver) });
+                event_loop.spawn(async move { deliver(all) });
             }
         }
+    }
+}
+
+fn deliver(deliveries: impl IntoIterator<Item = Delivery>) {
+    for (sender, completion) in deliveries {
+        // The client may have disconnected at this moment.
+        let _ = sender.send(completion);
     }
 }
 

@@ -48,6 +48,7 @@ impl NodeIdentity {
         if let Some(identity) = stored.as_ref().filter(|identity| owns(config, identity)) {
             return Ok(NodeIdentity::of_data(config, identity, directory));
         }
+
         let Some(me) = config.me() else {
             let members = config
                 .members
@@ -57,6 +58,7 @@ impl NodeIdentity {
                 .join(", ");
             return Err(StartError::NotAMember { name: config.name.clone(), members });
         };
+
         let recorded = members_file::read(config).map_err(StartError::MembersFile)?;
         let exists = recorded.is_some() || config.cluster_exists;
         if recorded.is_none() {
@@ -67,6 +69,8 @@ impl NodeIdentity {
         } else {
             None
         };
+
+        // Without a sign of an existing cluster, this is the first start of an initial member.
         if stored.is_some() || config.join.is_empty() && !exists && visitor.is_none() {
             return Ok(NodeIdentity {
                 cluster: config.cluster_id(),
@@ -77,6 +81,8 @@ impl NodeIdentity {
                 members: config.members.clone(),
             });
         }
+
+        // The cluster exists, so its members tell this node who it is.
         let dir = config.data_dir.clone().ok_or(StartError::JoinsWithoutData)?;
         let addresses = peers(config, visitor.as_slice());
         if addresses.is_empty() {
@@ -86,6 +92,7 @@ impl NodeIdentity {
             });
             return Err(StartError::Founded { dir, undo });
         }
+
         let found =
             discover(&addresses, me.peer_address(), Seeker::Empty { former: NodeId(0) }, security);
         let found = found.map_err(|source| match recorded {

@@ -113,7 +113,7 @@ fn random() -> Result<u64, StartError> {
 
 /// Checks and records the address of the node, and that it belongs to a cluster. Returns the
 /// history of its directory.
-fn take_place(
+fn record_membership(
     config: &NodeConfig,
     own: &NodeIdentity,
     opened: &mut Opened,
@@ -152,10 +152,11 @@ fn start_as(
     let clock = Clock::start();
     let mut seeds = Rng::new(random()?);
     let now_s = u64::try_from(clock.unix().0 / 1000).unwrap_or_default();
+
     let (crash_recovery, crash_file) = crash_loop::prepare(&config, disk.as_ref(), now_s)?;
     let load = || open(&config, disk, own, clock, crash_recovery.clone(), || seeds.next_u64());
     let (mut opened, engine) = on_own_thread(load).map_err(StartError::System)??;
-    let history = take_place(&config, own, &mut opened, &security)?;
+    let history = record_membership(&config, own, &mut opened, &security)?;
     if opened.catalog.awaited().is_none() {
         crash_loop::record_skipped(
             &config,
@@ -164,18 +165,24 @@ fn start_as(
             &crash_recovery,
         )?;
     }
+
     let shared = Arc::new(NodeShared::new(&config, own.me, clock, &mut seeds));
     shared.has_crashed.store(crash_recovery.has_crashed, std::sync::atomic::Ordering::Relaxed);
-    engine.into_iter().for_each(|engine| drop(shared.integrity.engine.set(engine)));
+    if let Some(engine) = engine {
+        let _ = shared.integrity.engine.set(engine);
+    }
     *shared.integrity.report.hold() = ScrubReport {
         last: history.scrubbed,
         damage: history.damage.clone(),
         missing: history.missing.clone(),
         ..ScrubReport::default()
     };
-    opened.damage.iter().for_each(|damage| shared.integrity.on_damage(now_s, damage));
+    for damage in &opened.damage {
+        shared.integrity.on_damage(now_s, damage);
+    }
     let notifications = NotificationsFile::open(disk.clone(), config.data_dir.as_deref());
     shared.pubsub.restore(&notifications);
+
     // A restored member may also have addresses to join, but there is no list yet that it could get
     // there.
     let initial = if own.initial_voters.is_empty() { &[] } else { &config.members[..] };
@@ -188,6 +195,7 @@ fn start_as(
             keyspaces,
         ));
     }
+
     let cluster = history.fork.unwrap_or(own.cluster);
     let peer_directory = PeerDirectory::new(own.me, &own.members, own.is_new).with_options(&config);
     let peer_directory =
@@ -196,12 +204,17 @@ fn start_as(
     let handle = Handle {
         inner: Arc::new(HandleInner::new(config, cluster, own.me, peer_directory, clock, shared)),
     };
+
     let surroundings =
         Surroundings { listeners, security, crash_recovery, crash_file, notifications, seeds };
     let reader =
         opened.log.wal().map(|wal| wal.reader()).filter(|_| opened.catalog.awaited().is_none());
     let mut running = Running::start(handle, opened, surroundings)?;
-    reader.map_or(Ok(()), |reader| running.start_scrubber(disk.clone(), reader))?;
+    if let Some(reader) = reader {
+        running.start_scrubber(disk.clone(), reader)?;
+    }
+
+    // A new single node needs no peer for its first catalog, so its caller gets the keyspaces.
     let node = running.handle();
     let deadline = Instant::now() + running.handle.timing().request_timeout();
     while is_alone
@@ -290,6 +303,8 @@ impl Running {
         let shared = handle.inner.shared.clone();
         node.peer_directory.bootstrapping.begin(first_start);
         node.in_force.send_replace(catalog.in_force());
+
+        // The queues exist before their threads, so that the shards can be opened first.
         let threads = || Threads::new(&node.config.name, &shared);
         let shared_log = Arc::<SharedLog>::default();
         let (maintenance, maintenance_jobs) = maintenance_job::channel();
@@ -299,6 +314,7 @@ impl Running {
             log: LogSender::new(shared_log.clone()),
             maintenance,
         };
+
         let peer_address = listeners.first().and_then(|listener| listener.local_addr().ok());
         let (wake_catalog, changes) = mpsc::sync_channel(1);
         let peer_directory = node.peer_directory.clone();
@@ -333,6 +349,7 @@ impl Running {
         if !list.present.is_empty() {
             host.members_changed.notify(&list);
         }
+
         if node.peer_directory.bootstrapping.is_pending() {
             host.executors.add_task(Box::pin(bootstrap(
                 introduction(&node),
@@ -341,6 +358,7 @@ impl Running {
             )));
         }
         add_upkeep_tasks(&mut host.executors, &handle, &catalog);
+
         let inbox = host.executors.first().clone();
         let monitors = host.executors.monitors();
         let host = Arc::new(Mutex::new(Some((host, catalog))));
@@ -354,6 +372,8 @@ impl Running {
             crash_file,
             threads: threads(),
         };
+
+        // If a thread cannot start, dropping `running` stops the others.
         let pubsub = shared.pubsub.clone();
         running.threads.spawn("pubsub", move || pubsub.run(&inbox, notifications))?;
         running.start_disk_threads(log, shared_log, maintenance_jobs)?;
@@ -501,6 +521,7 @@ impl Drop for Running {
         // A change of the catalog completes first, because it waits for the other threads.
         let Some((mut host, catalog)) = self.host.hold().take() else { return };
         let _ = host.members_changed.catalog.try_send(());
+
         self.stop_backup.cancel();
         host.executors.stop();
         self.disk.log.stop();
@@ -510,6 +531,7 @@ impl Drop for Running {
         node.shared.pubsub.stop();
         self.stops.clear();
         self.threads.join();
+
         node.shared.waiters.close();
         self.handle.save_history(true);
         let has_failed =

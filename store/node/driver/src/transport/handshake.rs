@@ -494,6 +494,8 @@ pub async fn accept_handshake(
             return Err(refused.into());
         }
     };
+
+    // The dialer proves that it has the secret before this node checks who it is.
     if exchange.proof.is_some() {
         exchange.send(&[&[PROVE], &random()?[..]].concat()).await?;
         if let Err(error) = exchange.demand_proof(Side::Dialer).await {
@@ -501,7 +503,9 @@ pub async fn accept_handshake(
             return Err(error);
         }
     }
+
     let mut verdict = host.identify(hello.from, &hello.peer_address).and_then(|()| match &hello {
+        // A node that asks for the members knows neither the cluster nor this node yet.
         _ if purpose == Purpose::Discovery => Ok(()),
         Hello { cluster: theirs, .. } if *theirs != cluster => {
             let is_known = purpose == Purpose::Registration && host.was_restored_as(*theirs);
@@ -514,6 +518,7 @@ pub async fn accept_handshake(
         hello if hello.cluster_version > ClusterVersion::SUPPORTED => Err(Refused::TooOld),
         hello => host.admit(hello),
     });
+
     let mut members = None;
     if purpose == Purpose::Discovery && verdict.is_ok() {
         match host.members(&hello).await {
@@ -521,11 +526,13 @@ pub async fn accept_handshake(
             Err(refused) => verdict = Err(refused),
         }
     }
+
     exchange.send(&[verdict.map_or_else(Refused::code, |()| 0)]).await?;
     if let Some(members) = members {
         exchange.send(&respond(cluster, &members.encoded())).await?;
     }
     exchange.prove(Side::Acceptor).await?;
+
     verdict?;
     Ok(Some(hello).filter(|_| purpose == Purpose::Messages))
 }
@@ -543,10 +550,13 @@ async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
         // In another version, the following fields can have other positions.
         return Ok(Err(Refused::Version));
     }
+
     let fixed = exchange.receive(FIXED_LEN_BYTES).await?;
+    // While the secret is optional, a dialer that has none needs no proof.
     exchange
         .proof
         .take_if(|proof| proof.is_optional && fixed[..FIXED_LEN_BYTES - 2].ends_with(&NO_SECRET));
+
     let urls_len_bytes = number(&fixed[FIXED_LEN_BYTES - 2..]) as usize;
     if urls_len_bytes > MAX_URLS_LEN_BYTES {
         return Ok(Err(Refused::Protocol));
@@ -556,8 +566,9 @@ async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
     let Ok(runs) = decode_whole(exchange.receive(runs_len_bytes).await?.into()) else {
         return Ok(Err(Refused::Protocol));
     };
-    let places = String::from_utf8_lossy(&urls);
-    let (peer_address, client_urls) = places.split_once(',').unwrap_or((&places, ""));
+
+    let addresses = String::from_utf8_lossy(&urls);
+    let (peer_address, client_urls) = addresses.split_once(',').unwrap_or((&addresses, ""));
     let hello = Hello {
         version: PROTOCOL_VERSION,
         cluster: ClusterId(number(&fixed[..8])),

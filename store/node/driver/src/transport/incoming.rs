@@ -149,9 +149,12 @@ impl Host for ConnectionCheck<'_> {
         let node = crate::runtime::handle::Handle { inner: self.default_keyspace.node.clone() };
         // Some clients read ids as signed numbers.
         let new = NodeId((getrandom::u64().map_err(|_| Refused::NoQuorum)? >> 1).max(1));
-        match node.with_cluster(metadata.clone(), |cluster| {
+        let admission = node.with_cluster(metadata.clone(), |cluster| {
             Admission::of(cluster, &hello.peer_address, hello.from, new)
-        }) {
+        });
+
+        match admission {
+            // A member that has moved still has its data, so it needs no new id.
             _ if hello.connection == MOVED_CONNECTION => {}
             Admission::Listed(_) | Admission::NotListed => {}
             Admission::InUse => return Err(Refused::SecondProcess),
@@ -263,10 +266,12 @@ async fn serve(
     let keepalive =
         socket2::TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_INTERVAL);
     socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_PROBES))?;
+
     let security = &accepted.security;
     let Some(tls) =
         handshakes.run(security.tls_for(&stream)).await.ok_or(ServeError::Evicted)??
     else {
+        // The dialer does not use TLS.
         let mut stream = stream;
         let pending_handshake = run_handshake(&mut stream, accepted, security.proof(), None);
         let Some(hello) = handshakes.run(pending_handshake).await.ok_or(ServeError::Evicted)??
@@ -275,6 +280,7 @@ async fn serve(
         };
         return listen_on_worker(stream, |stream| stream, accepted, hello, permits).await;
     };
+
     let handshake = async {
         let mut stream = tls.acceptor.accept(stream, HANDSHAKE_TIMEOUT).await?.stream;
         let proof = security.proof_inside(stream.get_ref().1)?;
@@ -386,6 +392,7 @@ where
     let introduction = AdvertisedAddresses::new(hello.peer_address.clone(), &hello.client_urls);
     accepted.peer_directory.introduce(hello.from, introduction);
     accepted.default_keyspace.node.shared.monitor.with(|monitor| monitor.on_visit(hello.from));
+
     let mut buffer = BytesMut::with_capacity(READ_LEN_BYTES);
     let mut poll = tokio::time::interval(POLL_INTERVAL);
     let mut known_changes = accepted.peer_directory.changes();
@@ -393,6 +400,7 @@ where
     let traffic = accepted.traffic.with(hello.from);
     let clock = accepted.default_keyspace.node.clock;
     let run = OpenRun::new(clock.now(), &accepted.peer_directory.runs, &hello);
+
     loop {
         buffer.reserve(READ_LEN_BYTES / 4);
         tokio::select! {
@@ -408,12 +416,14 @@ where
             },
             _ = poll.tick() => {}
         }
+
         let changes = accepted.peer_directory.changes();
         if changes != known_changes {
             known_changes = changes;
             // A removed node connects again, and learns of its removal then.
             access = admit(&accepted.peer_directory, &hello).map_err(HandshakeError::from)?;
         }
+
         let mut long = None;
         if frame::begins_long(&buffer) {
             let Some(read) = read_long(stream, buffer, traffic.clone()).await? else {
@@ -423,15 +433,19 @@ where
             buffer = read.buffer;
             long = Some(read.body);
         }
+
+        // The long message comes before the frames that are still in the buffer.
         while let Some(body) =
             long.take().map_or_else(|| frame::take(&mut buffer), |body| Ok(Some(body)))?
         {
+            // A ping can bring the id of the cluster, which decides about the access.
             if let Some((bootstrap_id, next_batch)) = frame::ping(&body) {
                 run.on_heard(clock.now(), next_batch)?;
                 hello.bootstrap_id = bootstrap_id;
                 access = admit(&accepted.peer_directory, &hello).map_err(HandshakeError::from)?;
                 continue;
             }
+
             match frame::message(body)? {
                 (_, PeerMessage::Envelope(envelope), _) if access == Access::Full => {
                     accepted.on_envelope(hello.from, envelope).await;
@@ -439,13 +453,8 @@ where
                 received => {
                     let from = hello.from;
                     let priority = received.1.priority();
-                    accepted
-                        .on_message(
-                            Origin { from, neighbor: from, priority, access },
-                            &traffic,
-                            received,
-                        )
-                        .await;
+                    let origin = Origin { from, neighbor: from, priority, access };
+                    accepted.on_message(origin, &traffic, received).await;
                 }
             }
         }
@@ -472,19 +481,18 @@ impl Accepted {
         match message {
             PeerMessage::PubSub(message) => node.shared.pubsub.receive(from, message),
             PeerMessage::WorkerId { worker, .. } => {
-                for own in self
-                    .workers
-                    .of(WorkerKind::Raft)
-                    .iter()
-                    .filter(|local| local.worker.overlaps(worker))
-                {
-                    own.inbox.message(Event::Input(input(message.clone()))).await;
+                // The sender can have another number of workers than this node.
+                for local in self.workers.of(WorkerKind::Raft) {
+                    if local.worker.overlaps(worker) {
+                        local.inbox.message(Event::Input(input(message.clone()))).await;
+                    }
                 }
             }
             message => {
                 let shard = node.registry.load().shards.get(&group).cloned();
                 match shard {
                     Some(shard) => shard.inbox.message(Event::Input(input(message))).await,
+                    // The sender may have opened a new shard before this node.
                     None => node.keep_early_message(group, input(message)),
                 }
             }
@@ -496,13 +504,8 @@ impl Accepted {
         let incarnation = node.shared.monitor.with(|monitor| monitor.links().incarnation());
         match envelope.handling(self.me, incarnation, neighbor) {
             Handling::Relay => {
-                self.deliver(
-                    neighbor,
-                    DEFAULT_GROUP,
-                    PeerMessage::Envelope(envelope),
-                    node.clock.now(),
-                )
-                .await;
+                let message = PeerMessage::Envelope(envelope);
+                self.deliver(neighbor, DEFAULT_GROUP, message, node.clock.now()).await;
             }
             Handling::Open => {
                 let Envelope { from, bootstrap_id, priority, body, .. } = envelope;
@@ -510,12 +513,8 @@ impl Accepted {
                 // The relay is not to blame for the content, so its connection stays open.
                 if let (Ok(access), Ok(received)) = (access, frame::message(body)) {
                     let traffic = self.traffic.with(from);
-                    self.on_message(
-                        Origin { from, neighbor, priority, access },
-                        &traffic,
-                        received,
-                    )
-                    .await;
+                    let origin = Origin { from, neighbor, priority, access };
+                    self.on_message(origin, &traffic, received).await;
                 }
             }
             Handling::Drop => {}
@@ -535,8 +534,10 @@ impl Accepted {
         if priority == Priority::Urgent {
             traffic.clock.on_urgent(now, sent);
         }
+
         let sent_at = match message {
             _ if access == Access::AsLeader && !message.is_of_leader() => return,
+            // This envelope was inside another one, or its sender has no full access.
             PeerMessage::Envelope(_) => return,
             // A report has no effects, and the queue of a busy executor must not make a link look
             // broken.
@@ -557,6 +558,7 @@ impl Accepted {
             PeerMessage::WallClock { .. } => sent.earliest(now),
             _ => sent.on_receivers_clock(now),
         };
+
         self.deliver(from, group, message, sent_at).await;
     }
 }

@@ -188,9 +188,11 @@ impl Outgoing {
         let has_capacity = queue.has_capacity(max);
         let len_bytes = message.data_len_bytes();
         let sent = self.sender.stamp();
+
         let is_queued = if has_capacity
             && (LONG_LEN_BYTES..frame::MAX_DATA_LEN_BYTES).contains(&len_bytes)
         {
+            // Another thread encodes the message. The frames before it keep their place.
             let frames = std::mem::take(&mut queue.frames);
             queue.earlier.push_back(PendingFrames::Encoded(frames));
             let message = message.clone();
@@ -202,6 +204,7 @@ impl Outgoing {
         } else {
             has_capacity && frame::append(group, message, sent, &mut queue.frames)
         };
+
         if !is_queued {
             shared.traffic.dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -258,6 +261,7 @@ impl Shared {
             return;
         }
         let Some(connection) = &queue.connection else { return };
+
         let mut written = 0;
         while written < queue.frames.len() {
             match connection.try_write(&queue.frames[written..]) {
@@ -270,21 +274,24 @@ impl Shared {
         }
         self.traffic.sent_len_bytes.fetch_add(written as u64, Ordering::Relaxed);
         queue.frames.drain(..written);
+
         if queue.frames.is_empty() && connection.try_flush().is_ok() {
-            give_back(&mut queue.frames);
+            release_if_large(&mut queue.frames);
         } else {
+            // The task of the connection writes the rest.
             queue.task_writes = true;
             self.wake.notify_one();
         }
     }
 }
 
-fn give_back(buffer: &mut Vec<u8>) {
+fn release_if_large(buffer: &mut Vec<u8>) {
     if buffer.capacity() > KEPT_LEN_BYTES {
         *buffer = Vec::new();
     }
 }
 
+/// Connects, writes until the connection fails, and connects again. Never returns.
 async fn keep_connected(
     addresses: Vec<String>,
     mut hello: Hello,
@@ -293,6 +300,7 @@ async fn keep_connected(
     peer_directory: Arc<PeerDirectory>,
 ) {
     let mut pause = RETRY_PAUSE;
+    // The last error of each address, so that a repeated one is not logged.
     let mut errors = vec![String::new(); addresses.len()];
     let mut attempt = 0;
     let mut second_since = None;
@@ -302,6 +310,7 @@ async fn keep_connected(
         attempt += 1;
         hello.bootstrap_id = peer_directory.bootstrap_id();
         hello.cluster_version = peer_directory.known(|known| known.list().version);
+
         let mut began_at = Instant::now();
         match connect(address, &hello, &security).await {
             Ok(link) => {
@@ -309,15 +318,19 @@ async fn keep_connected(
                 pause = RETRY_PAUSE;
                 errors.fill(String::new());
                 second_since = None;
+
                 let link = Arc::new(link);
                 let mut queue = Queue { connection: Some(link.clone()), ..Queue::default() };
+                // This node has learned the id during the handshake.
                 if hello.bootstrap_id != peer_directory.bootstrap_id() {
                     frame::append_ping(peer_directory.bootstrap_id(), 0, &mut queue.frames);
                 }
                 *shared.queue.hold() = queue;
+
                 let error = write_queued(&shared, &link, &peer_directory).await;
                 *shared.queue.hold() = Queue::default();
                 tracing::info!(peer = %hello.to, address, connection = hello.connection, %error, "lost the connection to a peer");
+
                 // The next attempt starts with the address that worked.
                 attempt = at;
                 began_at = Instant::now();
@@ -339,6 +352,7 @@ async fn keep_connected(
                 }
             }
         }
+
         // If a peer connects to this node, it can probably be reached again.
         let _ = tokio::time::timeout_at(began_at + pause, peer_directory.visited()).await;
         pause = (pause * 2).min(MAX_RETRY_PAUSE);
@@ -355,6 +369,7 @@ fn on_refused(
     match refused {
         Refused::Removed => peer_directory.known(KnownMembers::on_removal_notice),
         Refused::Lost => peer_directory.known(KnownMembers::on_loss_notice),
+        // The peer may still be connected with the earlier run of this member.
         Refused::SecondProcess
             if second_since.get_or_insert_with(Instant::now).elapsed() < SECOND_PROCESS_TIMEOUT => {
         }
@@ -399,37 +414,38 @@ async fn write_queued(
             error = connection.closed() => return error,
             _ = ping.tick() => {
                 let bootstrap_id = peer_directory.bootstrap_id();
-                frame::append_ping(bootstrap_id, peer_directory.next_batch.load(Ordering::Relaxed), &mut shared.queue.hold().frames);
+                let next_batch = peer_directory.next_batch.load(Ordering::Relaxed);
+                frame::append_ping(bootstrap_id, next_batch, &mut shared.queue.hold().frames);
             }
         }
+
+        // Flushes write nothing until this loop has emptied the queue.
         loop {
             let earlier = shared.queue.hold().take(&mut chunk);
             match earlier {
                 Some(PendingFrames::Encoded(frames)) => chunk = frames,
                 Some(PendingFrames::LongMessage { frame, .. }) => {
-                    match write_long(frame, connection.clone()).await {
-                        Ok(len_bytes) => {
-                            shared
-                                .traffic
-                                .sent_len_bytes
-                                .fetch_add(len_bytes as u64, Ordering::Relaxed);
-                        }
+                    let len_bytes = match write_long(frame, connection.clone()).await {
+                        Ok(len_bytes) => len_bytes as u64,
                         Err(error) => return error,
-                    }
+                    };
+                    shared.traffic.sent_len_bytes.fetch_add(len_bytes, Ordering::Relaxed);
                 }
                 None => {}
             }
+
             // Without new data, this still waits for data that the connection has accepted but not
             // sent.
             if let Err(error) = write_all(connection, &chunk).await {
                 return error;
             }
             shared.traffic.sent_len_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+
             if chunk.is_empty() && shared.queue.hold().end_task_writes() {
                 break;
             }
             chunk.clear();
-            give_back(&mut chunk);
+            release_if_large(&mut chunk);
         }
     }
 }
