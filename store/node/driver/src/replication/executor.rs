@@ -11,6 +11,7 @@ use crate::replication::keepalive::StallMonitor;
 use crate::replication::log_thread::{LogJob, LogSender};
 use crate::replication::maintenance_job::{MaintenanceJob, MaintenanceSender};
 use crate::replication::peers::Peers;
+use crate::replication::protocol_log::{self, Direction, Line, ProtocolLog};
 use crate::requests::keyspace::Keyspace;
 use crate::runtime::apply_thread::ApplyJob;
 use crate::runtime::handle::{self, HandleInner};
@@ -75,6 +76,7 @@ pub struct Executor {
     stalls: Option<StallMonitor>,
     /// Measures the response times of the peers.
     round_trips: RoundTrips,
+    protocol_log: ProtocolLog,
     /// Records the traced requests, if tracing is on.
     traced: Option<TracedRequests>,
     inbox: InboxReceiver,
@@ -115,6 +117,7 @@ impl Executor {
             advice: Advice::default(),
             stalls: None,
             round_trips: RoundTrips::default(),
+            protocol_log: ProtocolLog::default(),
             traced: node
                 .shared
                 .tracer
@@ -200,6 +203,7 @@ impl Executor {
             self.publish_shards();
         }
         self.publish_statuses(now);
+        self.protocol_log.prune(now, |group| self.shards.contains_key(group));
 
         let monitor = &self.node.shared.monitor;
         let advise =
@@ -242,6 +246,9 @@ impl Executor {
                 );
             }
             Event::Input(input) => {
+                if protocol_log::is_enabled() {
+                    self.log_input(now, &input);
+                }
                 if let Input::Peer { from, group, message, .. } = &input {
                     self.round_trips.on_receive(
                         now,
@@ -427,6 +434,9 @@ impl Executor {
             self.tick(now, &mut round.effects);
         }
 
+        if protocol_log::is_enabled() {
+            self.log_effects(now, &round.effects);
+        }
         for effect in round.effects.drain(..) {
             self.execute(now, effect, &mut round.completions);
         }
@@ -525,6 +535,58 @@ impl Executor {
                 tracing::warn!(keyspace, peer = %from, %what, "ignored an invalid message from a peer");
             }
             Effect::Diverged { group, index } => self.on_diverged(group, index),
+        }
+    }
+
+    #[cold]
+    fn log_input(&mut self, now: Time, input: &Input) {
+        match *input {
+            Input::Peer { from, group, ref message, .. } => {
+                self.log_message(now, group, from, Direction::Received, message)
+            }
+            Input::SnapshotStored { group, index, sequence } => {
+                let line = self.protocol_log.on_snapshot_stored(group, index, sequence);
+                self.log_line(group, line);
+            }
+            _ => {}
+        }
+    }
+
+    /// A message that waits for a sync is logged before that sync.
+    #[cold]
+    fn log_effects(&mut self, now: Time, effects: &[Effect]) {
+        for effect in effects {
+            match effect {
+                Effect::Send { to, group, message } => {
+                    self.log_message(now, *group, *to, Direction::Sent, message)
+                }
+                Effect::Append { group, then, .. } => {
+                    for (to, message) in then {
+                        self.log_message(now, *group, *to, Direction::Sent, message);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn log_message(
+        &mut self,
+        now: Time,
+        group: GroupId,
+        peer: NodeId,
+        direction: Direction,
+        message: &PeerMessage,
+    ) {
+        if let PeerMessage::Raft(message) = message {
+            let line = self.protocol_log.on_message(now, group, peer, direction, message);
+            self.log_line(group, line);
+        }
+    }
+
+    fn log_line(&self, group: GroupId, line: Option<Line>) {
+        if let Some(line) = line {
+            line.write(self.group(group).map(|shared| shared.name()).as_deref());
         }
     }
 

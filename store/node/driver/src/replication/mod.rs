@@ -8,4 +8,5 @@ pub(crate) mod keepalive;
 pub(crate) mod log_thread;
 pub(crate) mod maintenance_job;
 pub(crate) mod peers;
+pub(crate) mod protocol_log;
 pub(crate) mod shared_executor;
