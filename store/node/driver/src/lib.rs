@@ -12,14 +12,20 @@
 //! ```
 //!
 //! `quorate-node` and `quorate-control` make all decisions. This crate connects them with the
-//! machine. Each node has:
-//! - executors: one loop per core (at most one per shard), with some of the Raft groups and the
-//!   sockets to their peers;
-//! - an apply thread for each group that is busy, with its state machine: etcd keys or Redis data;
-//! - one thread that opens and closes keyspaces when the catalog changes;
-//! - one log thread, which syncs the write-ahead log for all groups together;
-//! - one maintenance thread for slow work;
-//! - one thread that delivers published messages of other nodes.
+//! machine.
+//!
+//! | folder | task | threads |
+//! |---|---|---|
+//! | `requests` | the calls of front ends and embedding programs | those of the callers; `defragment` |
+//! | `replication` | runs the cores of the shards, and the log | an `executor` for each worker; `log`, `catalog`, `keepalive` |
+//! | `runtime` | queues, shared state and state machines | an `apply` thread for each busy machine; `timers`, `pubsub` |
+//! | `transport` | messages between nodes | those of the executors |
+//! | `maintenance` | durable tables, repairs, the controller and the backup | `tables`, `scrub`, `backup` |
+//! | `observe` | what a node measures and records | those of the callers |
+//! | `startup` | starts and stops a node | `load`, `disk` |
+//!
+//! A node has about one worker for every two cores, and at most eight. Keyspaces without a leader
+//! get as many again. The header of each folder names its locks and their order.
 //!
 //! No executor waits for a disk, so a slow disk does not delay heartbeats. Short work needs no
 //! other thread: a Redis connection executes its own requests, and a thread runs the actors that it

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether the log has debug lines. Without them, this costs one load.
+/// Whether the log may have debug lines. This costs one load.
 #[inline]
 pub fn is_enabled() -> bool {
-    tracing::enabled!(tracing::Level::DEBUG)
+    tracing::Level::DEBUG <= tracing::level_filters::LevelFilter::current()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -25,6 +25,21 @@
 //!
 //! Delivery is not guaranteed. Messages are dropped if a queue is full or a connection fails, and
 //! the protocols above handle that.
+//!
+//! | parts | task |
+//! |---|---|
+//! | `outgoing`, `link`, `socket` | keep a connection open, and write its queue |
+//! | `incoming`, `workers` | accept connections, and pass their messages to the executors |
+//! | `handshake`, `security` | check who is at the other end |
+//! | `discovery`, `registration` | find a cluster, or start a new one |
+//! | `frame`, `fuzzing` | encode and decode frames |
+//!
+//! **Threads.** Each connection is a task on the thread of an executor. The first executor accepts
+//! connections, and passes each one to the executor of its worker. Any thread can write to an
+//! outgoing connection. Long messages are encoded, written and read with `spawn_blocking`.
+//!
+//! **Locks.** The `Queue` of an outgoing connection comes before the TLS session of its `Link`.
+//! Nobody waits for a socket while holding them.
 
 mod discovery;
 mod frame;
