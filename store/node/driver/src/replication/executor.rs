@@ -329,6 +329,7 @@ impl Executor {
                 if !handle.group.has_leader
                     && self.shards.keys().any(|other| other.keyspace() != group.keyspace())
                 {
+                    tracing::debug!(group = group.0, "offloading the shards of an executor");
                     self.core.begin_lending();
                 }
 

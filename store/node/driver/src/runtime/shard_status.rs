@@ -11,9 +11,12 @@ pub fn publish_status(shared: &GroupShared, status: ShardStatus, peer_directory:
             tracing::info!(
                 keyspace = shared.name(),
                 shard = status.group.number(),
+group = status.group.0,
                 "this replica is repaired"
             );
-        }
+        } else if old.damage != status.damage {
+tracing::debug!(keyspace = shared.name(), group = status.group.0, damage = ?status.damage, "this replica needs a repair");
+}
 
         let keyspace =
             if old.catching_up == status.catching_up { String::new() } else { shared.name() };
