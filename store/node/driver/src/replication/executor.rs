@@ -543,7 +543,7 @@ impl Executor {
     fn log_input(&mut self, now: Time, input: &Input) {
         match *input {
             Input::Peer { from, group, ref message, .. } => {
-                self.log_message(now, group, from, Direction::Received, message)
+                self.log_message(now, group, from, Direction::Received, message);
             }
             Input::SnapshotStored { group, index, sequence } => {
                 let line = self.protocol_log.on_snapshot_stored(group, index, sequence);
@@ -559,7 +559,7 @@ impl Executor {
         for effect in effects {
             match effect {
                 Effect::Send { to, group, message } => {
-                    self.log_message(now, *group, *to, Direction::Sent, message)
+                    self.log_message(now, *group, *to, Direction::Sent, message);
                 }
                 Effect::Append { group, then, .. } => {
                     for (to, message) in then {
