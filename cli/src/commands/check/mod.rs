@@ -62,7 +62,7 @@ pub(crate) struct Args {
     /// nil or 0]
     #[arg(long, value_name = "VALUE", value_parser = value)]
     initial: Option<Value>,
-    /// File format: jepsen-edn, jsonl, … [default: detected]
+    /// File format: edn, jsonl, … [default: detected]
     #[arg(long)]
     format: Option<Format>,
     /// Time limit for each file: `500ms`, `2m`
