@@ -189,7 +189,7 @@ impl Cluster {
     fn schedule(&mut self, delay: Duration, to: NodeId, input: &Input) {
         for (at, running) in self.nodes.get(&to).into_iter().flatten().enumerate() {
             let is_concerned = match input {
-                Input::Peer { message: PeerMessage::WorkerId { worker, .. }, .. } => {
+                Input::Peer { message: PeerMessage::Worker { worker, .. }, .. } => {
                     running.worker.overlaps(*worker)
                 }
                 _ => input.group().is_none_or(|group| running.worker.has(group)),
@@ -263,7 +263,7 @@ impl Cluster {
         message: PeerMessage,
     ) {
         self.messages += 1;
-        self.group_messages += u64::from(!matches!(message, PeerMessage::WorkerId { .. }));
+        self.group_messages += u64::from(!matches!(message, PeerMessage::Worker { .. }));
         let delay = after + Duration::from_micros(self.rng.between(DELAY_US.0, DELAY_US.1));
         self.schedule(delay, to, &Input::Peer { from, group, message, sent_at: self.now });
     }

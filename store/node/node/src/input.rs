@@ -162,7 +162,7 @@ impl Input {
     #[must_use]
     pub fn group(&self) -> Option<GroupId> {
         match self {
-            Input::Peer { message: PeerMessage::WorkerId { .. }, .. }
+            Input::Peer { message: PeerMessage::Worker { .. }, .. }
             | Input::DiskFailed
             | Input::Members { .. }
             | Input::Suspected { .. }

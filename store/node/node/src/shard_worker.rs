@@ -28,7 +28,8 @@ pub struct ShardWorker {
     /// The newest input of each kind that describes a lasting state of the node. Later shards get
     /// these first.
     lasting: Vec<Input>,
-    /// Whether inputs wait until their shard is [offloaded](ShardWorker::lend) to another thread.
+    /// Whether inputs wait until their shard is [offloaded](ShardWorker::offload) to another
+    /// thread.
     offloads: bool,
     /// Those inputs with their times, by shard. No queue is empty.
     waiting: BTreeMap<GroupId, Inputs>,
@@ -297,10 +298,7 @@ impl ShardWorker {
         match (input.group(), input) {
             (Some(group), input) if self.offloads => self.enqueue(now, group, input, out),
             (Some(group), input) => self.step_shard(now, group, input, out),
-            (
-                None,
-                Input::Peer { from, message: PeerMessage::WorkerId { worker, message }, .. },
-            ) => {
+            (None, Input::Peer { from, message: PeerMessage::Worker { worker, message }, .. }) => {
                 self.on_worker_message(now, from, worker, message, out);
             }
             (None, input) => self.step_all(now, &input, out),
@@ -520,13 +518,13 @@ impl ShardWorker {
 
     /// From now on, shards take steps only in an [`OffloadedShard`]. A replica without a leader
     /// executes commands itself, which must not delay other keyspaces.
-    pub fn begin_lending(&mut self) {
+    pub fn begin_offloading(&mut self) {
         self.offloads = true;
     }
 
     /// Offloads the shards for which inputs wait. [Take each back](ShardWorker::take_back) before
     /// it is declared or removed.
-    pub fn lend(&mut self) -> Vec<OffloadedShard> {
+    pub fn offload(&mut self) -> Vec<OffloadedShard> {
         let ready: Vec<_> =
             self.waiting.keys().copied().filter(|group| self.shards.contains_key(group)).collect();
 
@@ -624,7 +622,7 @@ impl ShardWorker {
             (
                 to,
                 DEFAULT_GROUP,
-                PeerMessage::WorkerId { worker: self.id, message: WorkerMessage::Keepalive },
+                PeerMessage::Worker { worker: self.id, message: WorkerMessage::Keepalive },
             )
         }))
     }

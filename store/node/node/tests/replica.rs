@@ -717,22 +717,22 @@ fn an_offloaded_shard_gets_its_inputs_in_their_order() {
     let mut node = ShardWorker::default();
     let mut effects = Vec::new();
     node.add(now, Shard::Leaderless(Box::new(replica)), &mut effects);
-    node.begin_lending();
+    node.begin_offloading();
     node.step(now, read(1), &mut effects);
     node.step(now, read(2), &mut effects);
     assert!(effects.is_empty());
 
     // The shard is taken back early, and a request arrives while it is offloaded.
-    let mut offloaded = node.lend().pop().expect("inputs wait");
+    let mut offloaded = node.offload().pop().expect("inputs wait");
     node.step(now, read(3), &mut effects);
-    assert!(node.lend().is_empty());
+    assert!(node.offload().is_empty());
     assert!(offloaded.step(now));
     node.take_back(offloaded, &mut effects);
-    let mut offloaded = node.lend().pop().expect("inputs are left");
+    let mut offloaded = node.offload().pop().expect("inputs are left");
     while offloaded.step(now) {}
     node.take_back(offloaded, &mut effects);
 
-    assert!(node.lend().is_empty());
+    assert!(node.offload().is_empty());
     let answered = |effect: &Effect| match effect {
         Effect::Respond { sequence, .. } => Some(*sequence),
         _ => None,

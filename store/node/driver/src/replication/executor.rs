@@ -330,7 +330,7 @@ impl Executor {
                     && self.shards.keys().any(|other| other.keyspace() != group.keyspace())
                 {
                     tracing::debug!(group = group.0, "offloading the shards of an executor");
-                    self.core.begin_lending();
+                    self.core.begin_offloading();
                 }
 
                 self.shards.insert(group, handle);
@@ -456,7 +456,7 @@ impl Executor {
             self.core.step(now, response, &mut round.effects);
         }
 
-        for offloaded in self.core.lend() {
+        for offloaded in self.core.offload() {
             let inbox = self.shards[&offloaded.shard().id()].inbox.clone();
             self.offloaded.start(offloaded, &self.shared_threads.pool, inbox, self.node.clock);
         }

@@ -480,7 +480,7 @@ impl Accepted {
         let input = |message| Input::Peer { from, group, message, sent_at };
         match message {
             PeerMessage::PubSub(message) => node.shared.pubsub.receive(from, message),
-            PeerMessage::WorkerId { worker, .. } => {
+            PeerMessage::Worker { worker, .. } => {
                 // The sender can have another number of workers than this node.
                 for local in self.workers.of(WorkerKind::Raft) {
                     if local.worker.overlaps(worker) {

@@ -62,7 +62,7 @@ pub enum PeerMessage {
     /// Another message, which takes a detour or is repeated. No shard handles it.
     Envelope(Envelope),
     /// From this worker of the sender, about several groups.
-    WorkerId { worker: WorkerId, message: WorkerMessage },
+    Worker { worker: WorkerId, message: WorkerMessage },
 }
 
 impl PeerMessage {
@@ -78,7 +78,7 @@ impl PeerMessage {
             },
             PeerMessage::Checkpoint { .. }
             | PeerMessage::Probe(_)
-            | PeerMessage::WorkerId { .. }
+            | PeerMessage::Worker { .. }
             | PeerMessage::LowDisk { .. }
             | PeerMessage::Links(_)
             | PeerMessage::Introduction { .. }
@@ -187,7 +187,7 @@ impl PeerMessage {
             | PeerMessage::WallClock { .. }
             | PeerMessage::Links(_)
             | PeerMessage::Introduction { .. }
-            | PeerMessage::WorkerId { .. }
+            | PeerMessage::Worker { .. }
             | PeerMessage::Envelope(_)
             | PeerMessage::Monitoring { .. } => false,
         }
@@ -234,7 +234,7 @@ layout! {
         10 = Links(report),
         11 = Envelope(envelope),
         12 = Introduction { client_urls },
-        13 = WorkerId { worker, message },
+        13 = Worker { worker, message },
     }
 }
 

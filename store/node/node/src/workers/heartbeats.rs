@@ -269,6 +269,6 @@ pub(crate) fn send(worker: WorkerId, to: NodeId, message: WorkerMessage, out: &m
     out.push(Effect::Send {
         to,
         group: DEFAULT_GROUP,
-        message: PeerMessage::WorkerId { worker, message },
+        message: PeerMessage::Worker { worker, message },
     });
 }

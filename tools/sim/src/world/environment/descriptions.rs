@@ -21,13 +21,13 @@ pub fn kind(message: &PeerMessage) -> (&'static str, Term) {
         PeerMessage::Redis(RedisMessage::Present { .. }) => return ("Present", Term(0)),
         PeerMessage::Redis(RedisMessage::Outcomes { term, .. }) => return ("Outcomes", *term),
         PeerMessage::Probe(_) => return ("Probe", Term(0)),
-        PeerMessage::WorkerId { message: WorkerMessage::Confirm(_), .. } => {
+        PeerMessage::Worker { message: WorkerMessage::Confirm(_), .. } => {
             return ("Confirm", Term(0));
         }
-        PeerMessage::WorkerId { message: WorkerMessage::Confirmed(_), .. } => {
+        PeerMessage::Worker { message: WorkerMessage::Confirmed(_), .. } => {
             return ("Confirmed", Term(0));
         }
-        PeerMessage::WorkerId { .. } => return ("Heartbeat", Term(0)),
+        PeerMessage::Worker { .. } => return ("Heartbeat", Term(0)),
         PeerMessage::PubSub(_) => return ("PubSub", Term(0)),
         PeerMessage::Links(_) => return ("Links", Term(0)),
         PeerMessage::Introduction { .. } => return ("Introduction", Term(0)),
@@ -79,7 +79,7 @@ pub fn message(message: &PeerMessage) -> String {
         PeerMessage::Raft(Message { body, .. }) => body,
         PeerMessage::Checkpoint { index, .. } => return format!("at {index}"),
         PeerMessage::Redis(message) => return about_redis(message),
-        PeerMessage::WorkerId { message, .. } => return about_worker(message),
+        PeerMessage::Worker { message, .. } => return about_worker(message),
         PeerMessage::Leaderless(message) => return about_replicas(message),
         PeerMessage::Probe(message) => return format!("{:?}", message.kind),
         PeerMessage::PubSub(message) => return format!("{message:?}"),

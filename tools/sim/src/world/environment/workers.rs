@@ -63,7 +63,7 @@ impl Workers {
         let is_concerned = |position: &usize| {
             let (own, _) = self.all[*position];
             match &input {
-                Input::Peer { message: PeerMessage::WorkerId { worker, .. }, .. } => {
+                Input::Peer { message: PeerMessage::Worker { worker, .. }, .. } => {
                     *position < self.for_raft && own.overlaps(*worker)
                 }
                 input => input.group().is_none_or(|group| own.has(group)),
