@@ -77,7 +77,7 @@ impl WrittenKeys {
         }
         self.indexed = self.indexed.saturating_sub(count);
         if self.writes.is_empty() && self.writes.capacity() > WRITES_KEPT {
-            *self = WrittenKeys { last_of_all: self.last_of_all, ..WrittenKeys::default() };
+            *self = WrittenKeys { last_of_all: self.last_of_all, ..WrittenKeys::new(self.seed) };
         }
     }
 }
