@@ -167,7 +167,7 @@ pub fn run_named(root: &Path, group: &[Trial], arguments: &[String]) -> Result<(
 
     match trial {
         Some(trial) if arguments.iter().any(|argument| is_help(argument)) => {
-            println!("{}", trial.about)
+            println!("{}", trial.about);
         }
         Some(trial) => return run(root, trial.name, &arguments[1..]),
         None => {

@@ -48,7 +48,7 @@ impl Reply {
             }
             Reply::Verbatim { text, .. } => put_bulk(out, text),
             Reply::Bool(flag) if is_3 => {
-                out.extend_from_slice(if *flag { b"#t\r\n" } else { b"#f\r\n" })
+                out.extend_from_slice(if *flag { b"#t\r\n" } else { b"#f\r\n" });
             }
             Reply::Bool(flag) => put_header(out, b':', i64::from(*flag)),
             Reply::BigNumber(digits) if is_3 => put_line(out, b'(', digits),

@@ -321,7 +321,7 @@ mod tests {
     #[test]
     fn bounds() {
         let check = |input: &[u8], expect| {
-            assert_eq!(Reader::new(Bytes::copy_from_slice(input)).varint(), expect)
+            assert_eq!(Reader::new(Bytes::copy_from_slice(input)).varint(), expect);
         };
         check(&[], Err(DecodeError::Truncated));
         check(&[0x80], Err(DecodeError::Truncated));

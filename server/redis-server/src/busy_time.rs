@@ -74,7 +74,7 @@ mod tests {
     fn is_apart(count: u64, every_us: u64, took_us: u64, has_neighbors: bool) -> bool {
         let time = BusyTime::default();
         (1..=count).for_each(|number| {
-            time.add(number * every_us, Duration::from_micros(took_us), || has_neighbors)
+            time.add(number * every_us, Duration::from_micros(took_us), || has_neighbors);
         });
         time.is_apart(count * every_us)
     }

@@ -143,7 +143,7 @@ impl Mailbox {
                 .iter()
                 .for_each(|key| write(vec![Reply::text("invalidate"), keys(key.as_ref())])),
             Some((id, None)) => {
-                write(vec![Reply::text("tracking-redir-broken"), Reply::Integer(id as i64)])
+                write(vec![Reply::text("tracking-redir-broken"), Reply::Integer(id as i64)]);
             }
             Some((_, Some(other))) => {
                 let mailbox = other.seen().mailbox.clone();

@@ -155,7 +155,7 @@ impl Loans {
         match is_admitted {
             // What is left of the previous block is lost: a node never holds more than one.
             Some(true) if tokens > hits => {
-                (loan.tokens, loan.until) = (tokens - hits, now + LIFETIME)
+                (loan.tokens, loan.until) = (tokens - hits, now + LIFETIME);
             }
             Some(false) if tokens > hits => return true,
             Some(false) => loan.refused_until = now + REFUSAL,

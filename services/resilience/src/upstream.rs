@@ -302,7 +302,7 @@ impl Upstream {
             match outcome {
                 Outcome::Succeeded => slow.add(now.since(attempt.started)),
                 Outcome::Canceled | Outcome::TimedOut => {
-                    slow.add_at_least(now.since(attempt.started))
+                    slow.add_at_least(now.since(attempt.started));
                 }
                 _ => {}
             }

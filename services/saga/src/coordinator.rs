@@ -428,7 +428,7 @@ impl Coordinator {
             operation == Operation::Action && live.saga.runs_ahead() && live.saga.is_ready(at + 1);
         match live.meaning(at, operation, response) {
             ResponseKind::Done(result) => {
-                live.saga.on_done(&live.definition, at, operation, result, at_ms)
+                live.saga.on_done(&live.definition, at, operation, result, at_ms);
             }
             ResponseKind::Refused(why) => live.saga.on_refused(&live.definition, at, &why, at_ms),
             ResponseKind::Unknown(unknown) => return self.on_unknown(now, id, &unknown, out),

@@ -550,7 +550,7 @@ impl Saga {
         match self.status {
             Status::Running => self.start_next(definition, at_ms),
             Status::Compensating if self.next(definition).is_none() => {
-                self.report_failure(definition, at_ms)
+                self.report_failure(definition, at_ms);
             }
             _ => {}
         }

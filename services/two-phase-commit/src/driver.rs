@@ -93,7 +93,7 @@ pub async fn commit<L: RecordStore>(
                     tokio::spawn(async move { drop(record_store.commit(forget).await) });
                 }
                 effect => {
-                    running.push(Box::pin(carry_out(&**record_store, &id, &participants, effect)))
+                    running.push(Box::pin(carry_out(&**record_store, &id, &participants, effect)));
                 }
             }
         }

@@ -63,7 +63,7 @@ impl Sweeper {
                 match snapshot.records.get(&branch.id).map(|(record, _)| record.decision) {
                     None => actions.push(Action::Report { database, branch }),
                     Some(Some(decision)) => {
-                        actions.push(Action::Finish { database, branch, decision })
+                        actions.push(Action::Finish { database, branch, decision });
                     }
                     Some(None) => {
                         bug!(ABORT_BY_ABSENCE, {

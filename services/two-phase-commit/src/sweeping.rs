@@ -66,7 +66,7 @@ impl Connections {
                         );
                     }
                     None => {
-                        tracing::warn!(key = entry.key, "cannot read the record of a transaction")
+                        tracing::warn!(key = entry.key, "cannot read the record of a transaction");
                     }
                 }
             }

@@ -51,7 +51,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 32] = [
+const COMMANDS: [(&str, Run); 31] = [
     ("backup", backup::run),
     ("bounds", bounds::run),
     ("chaos-clients", chaos_clients::run),

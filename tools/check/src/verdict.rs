@@ -215,7 +215,7 @@ impl fmt::Display for Unknown {
             Cause::NotPursued => f.write_str("not checked")?,
             Cause::NoMethod => f.write_str("this check does not decide it")?,
             Cause::NoSuccess => {
-                f.write_str("no operation succeeded, so there is nothing to check")?
+                f.write_str("no operation succeeded, so there is nothing to check")?;
             }
         }
         if self.progress.is_empty() { Ok(()) } else { write!(f, "; {}", self.progress) }

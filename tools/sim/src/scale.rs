@@ -228,7 +228,7 @@ impl Cluster {
     fn execute(&mut self, id: NodeId, effect: Effect) {
         match effect {
             Effect::Send { to, group, message } => {
-                self.send(Duration::ZERO, id, to, group, message)
+                self.send(Duration::ZERO, id, to, group, message);
             }
             Effect::Append { group, write, then, .. } => {
                 self.schedule(SYNC, id, &Input::Persisted { group, write });

@@ -218,7 +218,7 @@ impl EventKind {
         std::mem::discriminant(self).hash(to);
         match self {
             EventKind::Sent { message, to: node, kind, term, .. } => {
-                (message, node, kind, term).hash(to)
+                (message, node, kind, term).hash(to);
             }
             EventKind::Delivered { message, from } => (message, from).hash(to),
             EventKind::Lost { message, why } => (message, why).hash(to),

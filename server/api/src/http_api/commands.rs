@@ -417,7 +417,7 @@ mod tests {
     #[test]
     fn replies_as_json() {
         let check = |reply: Reply, expect: &str| {
-            assert_eq!(serde_json::to_string(&Json(&reply)).unwrap(), expect)
+            assert_eq!(serde_json::to_string(&Json(&reply)).unwrap(), expect);
         };
         check(Reply::OK, r#""OK""#);
         check(Reply::Null, "null");

@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn statuses() {
         let check = |code, expect: u16| {
-            assert_eq!(refuse(&Status::new(code, "x")).status(), expect, "{code:?}")
+            assert_eq!(refuse(&Status::new(code, "x")).status(), expect, "{code:?}");
         };
         check(Code::Cancelled, 499);
         check(Code::Unknown, 500);

@@ -333,7 +333,7 @@ mod tests {
     #[test]
     fn peer_urls_name_a_host_and_a_port() {
         let check = |url: &str, expect| {
-            assert_eq!(checked_urls(vec![url.to_owned()]).is_ok(), expect, "{url}")
+            assert_eq!(checked_urls(vec![url.to_owned()]).is_ok(), expect, "{url}");
         };
         check("http://10.0.0.1:2380", true);
         check("https://[::1]:2380", true);

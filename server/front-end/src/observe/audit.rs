@@ -54,7 +54,7 @@ pub(crate) fn of_write(
         Command::Delete(delete) => changes.delete(&delete.range),
         Command::Txn(txn) => changes.txn(txn),
         Command::LeaseRevoke { id } => {
-            changes.targets.extend(setting.map(|_| format!("lease {:x}", id.0)))
+            changes.targets.extend(setting.map(|_| format!("lease {:x}", id.0)));
         }
         Command::Compact { revision } => {
             changes.targets.extend(setting.map(|_| format!("revision {revision}")));

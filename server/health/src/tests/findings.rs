@@ -44,7 +44,7 @@ const CASES: &[Case] = &[
     (
         |world| {
             (world.node(2).retransmitted_permille, world.node(2).members[0].late_round_trips) =
-                (90, 9)
+                (90, 9);
         },
         "warning link-lossy n2",
     ),
@@ -59,7 +59,7 @@ const CASES: &[Case] = &[
     (
         |world| {
             (1..=3)
-                .for_each(|node| world.node(node).settings = [("a".to_owned(), name(node))].into())
+                .for_each(|node| world.node(node).settings = [("a".to_owned(), name(node))].into());
         },
         "warning settings-differ",
     ),
@@ -88,7 +88,7 @@ const CASES: &[Case] = &[
     ),
     (
         |world| {
-            (unreach(world, "h:6379"), world.node(2).redis_address = Some("h:6379".to_owned())).0
+            (unreach(world, "h:6379"), world.node(2).redis_address = Some("h:6379".to_owned())).0;
         },
         "warning client-port-unreachable n2",
     ),
@@ -157,7 +157,7 @@ const CASES: &[Case] = &[
     (|world| replace(world, true), "warning member-replaced n3"),
     (
         |world| {
-            (1..=3).for_each(|node| world.replica(node, 0).damage = Some(ReplicaDamage::Entries))
+            (1..=3).for_each(|node| world.replica(node, 0).damage = Some(ReplicaDamage::Entries));
         },
         "critical no-good-copy default",
     ),
@@ -191,7 +191,7 @@ const CASES: &[Case] = &[
     ),
     (
         |world| {
-            (begin_job(world, 60), world.node(2).jobs.clear(), world.node(2).catalog_version += 1).0
+            (begin_job(world, 60), world.node(2).jobs.clear(), world.node(2).catalog_version += 1).0;
         },
         "",
     ),

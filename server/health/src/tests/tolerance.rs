@@ -26,7 +26,7 @@ fn a_keyspace_can_lose_what_its_weakest_shard_can() {
     check(|world| world.replica(2, 1).applied_index = 5, [Some(2), Some(0), Some(4), Some(1)]);
     check(|world| world.replica(2, 3).applied_index = 5, [Some(2), Some(1), Some(4), Some(0)]);
     let learners = |world: &mut World| {
-        world.shards(0, 0).for_each(|shard| shard.learners = shard.voters.split_off(3))
+        world.shards(0, 0).for_each(|shard| shard.learners = shard.voters.split_off(3));
     };
     check(learners, [Some(1), Some(1), Some(4), Some(1)]);
     let joint = |world: &mut World| {

@@ -62,7 +62,7 @@ fn spans<K: PartialEq>(seconds: impl IntoIterator<Item = (u64, K)>) -> Vec<Span<
     for (second, kind) in seconds {
         match spans.last_mut() {
             Some(last) if last.kind == kind && second <= last.to + GAP_MAX_S => {
-                last.to = second + 1
+                last.to = second + 1;
             }
             Some(last) if second <= last.to + GAP_MAX_S => {
                 last.to = second;

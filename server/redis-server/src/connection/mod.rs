@@ -662,7 +662,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.note_reply(reply);
             match self.state.wanted {
                 ReplyMode::All if are_short => {
-                    reply.write(self.state.protocol, &mut self.wire.output)
+                    reply.write(self.state.protocol, &mut self.wire.output);
                 }
                 ReplyMode::All => self.write(reply).await?,
                 ReplyMode::AllButNext => self.state.wanted = ReplyMode::All,

@@ -83,9 +83,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// Sends a reply after those of the batch.
     pub(super) fn reply_in_order(&mut self, reply: Reply) {
         if self.batch.is_empty() {
-            self.push_reply(&reply)
+            self.push_reply(&reply);
         } else {
-            self.defer(Deferred::Reply(reply))
+            self.defer(Deferred::Reply(reply));
         }
     }
 

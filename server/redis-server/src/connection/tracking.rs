@@ -194,7 +194,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 Some(keyspace) => {
                     self.state.cache_from(database, keyspace);
                     self.store.broker(|broker| {
-                        broker.tracked_keys().read(mailbox.id(), keyspace, command.keys())
+                        broker.tracked_keys().read(mailbox.id(), keyspace, command.keys());
                     });
                 }
             }

@@ -263,7 +263,7 @@ mod tests {
             for _ in 0..10 {
                 match limits.check(&mut away, "api", &rules, &demand, 3).await {
                     Ok(verdict) => {
-                        admitted += usize::from(verdict.expect("there is a rule").is_admitted)
+                        admitted += usize::from(verdict.expect("there is a rule").is_admitted);
                     }
                     Err(_) => failed += 1,
                 }

@@ -162,7 +162,7 @@ impl Stream {
         while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
             match (text(&name).as_str(), value) {
                 ("entries-added", Reply::Integer(added)) => {
-                    totals.added = Some(added.unsigned_abs())
+                    totals.added = Some(added.unsigned_abs());
                 }
                 ("length", Reply::Integer(len)) => totals.len = len.unsigned_abs(),
                 ("last-generated-id", id) => totals.last = entry_id(&text(&id)).unwrap_or_default(),

@@ -90,7 +90,7 @@ impl<'a> Node<'a> {
                         Committed::Conflict(keys) => Input::Conflict { keys },
                     }),
                     Effect::Load { id } => {
-                        inputs.push(Input::Loaded { found: self.record(&id), id })
+                        inputs.push(Input::Loaded { found: self.record(&id), id });
                     }
                     Effect::Call(call) => self.calls.push(call),
                     Effect::Saved { refusal, .. } => self.refusal = refusal,

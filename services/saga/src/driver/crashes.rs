@@ -88,7 +88,7 @@ impl Crashes {
             match park(record_store, node, id).await {
                 // Waiting would not help, and would stop all other sagas.
                 Err(RecordStoreError::Refused(why)) => {
-                    tracing::error!(saga = id, why, "cannot park a saga")
+                    tracing::error!(saga = id, why, "cannot park a saga");
                 }
                 parked => parked?,
             }

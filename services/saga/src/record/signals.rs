@@ -46,7 +46,7 @@ impl Saga {
             // The next step may be the pivot. An operator could not cancel the saga after its
             // start.
             (StepState::Started, _) if self.restored => {
-                drop(self.signals.insert(name.to_owned(), signal))
+                drop(self.signals.insert(name.to_owned(), signal));
             }
             (StepState::Started, _) => self.end_wait(definition, at, signal, at_ms),
             (StepState::Planned, _) if self.status == Status::Running => {

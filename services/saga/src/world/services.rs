@@ -81,7 +81,7 @@ impl Services {
             "reserve" if rng.chance(1, 8) => return (409, json!({ "title": "out of stock" })),
             "charge" if rng.chance(1, 4) => return (402, json!({ "title": "card declined" })),
             "charge" => {
-                assert!(self.is_done(&call.saga, "reserve"), "{} has no reservation", call.saga)
+                assert!(self.is_done(&call.saga, "reserve"), "{} has no reservation", call.saga);
             }
             _ => {}
         }

@@ -843,9 +843,9 @@ impl MergedData {
         writer.expired(&effects);
         if !reply.is_error() && refusal.is_none() {
             if is_decided {
-                writer.decided(&effects, &reply)
+                writer.decided(&effects, &reply);
             } else {
-                writer.command(command, &effects)
+                writer.command(command, &effects);
             }
         }
         let writes = writer.writes;

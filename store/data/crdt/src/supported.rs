@@ -313,7 +313,7 @@ mod tests {
                 Support::No(why) => add(*why, (*name).to_owned()),
                 Support::Without(groups) => {
                     groups.iter().for_each(|(options, why)| {
-                        add(*why, format!("{name} ({})", options.join(" ")))
+                        add(*why, format!("{name} ({})", options.join(" ")));
                     });
                 }
             }

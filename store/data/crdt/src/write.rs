@@ -248,7 +248,7 @@ impl Writer<'_> {
                 }
             }
             Change::ExpireAt { key: name, at_ms } => {
-                self.set_expiry(key(name), Value::ExpiresAt(*at_ms))
+                self.set_expiry(key(name), Value::ExpiresAt(*at_ms));
             }
             Change::Persist { key: name } => self.set_expiry(key(name), Value::Absent),
             Change::Delete { key: name } => self.delete(key(name)),
@@ -289,7 +289,7 @@ impl Writer<'_> {
                 );
             }
             Change::RemoveFields { key: name, fields } => {
-                self.remove(&key(name), Kind::Hash, slices(fields))
+                self.remove(&key(name), Kind::Hash, slices(fields));
             }
             Change::RemoveMembers { key: name, members } => {
                 self.remove(&key(name), Kind::Set, slices(members));
@@ -353,7 +353,7 @@ impl Writer<'_> {
 
     fn remove<'a>(&mut self, key: &Key, kind: Kind, names: impl Iterator<Item = &'a [u8]>) {
         names.for_each(|name| {
-            self.write(RegisterId::element(key.clone(), kind, name), Value::Absent)
+            self.write(RegisterId::element(key.clone(), kind, name), Value::Absent);
         });
     }
 

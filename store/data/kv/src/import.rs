@@ -156,7 +156,7 @@ impl Import {
                 return refuse("it deletes a key that does not exist");
             }
             Record::Delete { .. } => {
-                self.kv.store.import(position, &key, None, previous.as_ref())?
+                self.kv.store.import(position, &key, None, previous.as_ref())?;
             }
         }
 

@@ -152,7 +152,7 @@ impl View {
                 Command::Put(put) => drop(measure.put(put)?),
                 Command::Delete(delete) => measure.delete(delete)?,
                 Command::Txn(txn) => {
-                    txn::plan(state, txn, &meter)?.measure(state, &mut measure, false)?
+                    txn::plan(state, txn, &meter)?.measure(state, &mut measure, false)?;
                 }
                 Command::LeaseRevoke { id } => measure.revoke(*id)?,
                 _ => {}

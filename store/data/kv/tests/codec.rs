@@ -137,7 +137,7 @@ fn the_layout_of_users_and_roles_has_not_changed() {
         assert_eq!(decoded(expect).unwrap(), envelope);
     };
     let auth = |change: AuthCommand, expect: &[u8]| {
-        check(Command::Auth(change), &[&[45], expect].concat())
+        check(Command::Auth(change), &[&[45], expect].concat());
     };
     let u = || "u".to_owned();
     let r = || "r".to_owned();

@@ -105,7 +105,7 @@ impl Pair {
         match (self.kv.view().range(request), self.committed.range(request)) {
             (Ok(found), expect) => assert_eq!(Ok(found), expect, "{request:?}"),
             (Err(ReadError::Refused(found)), expect) => {
-                assert_eq!(Err(found), expect, "{request:?}")
+                assert_eq!(Err(found), expect, "{request:?}");
             }
             (Err(ReadError::Tables(error)), _) => panic!("{error}"),
         }

@@ -29,7 +29,7 @@ fn lines(text: &str) -> Vec<String> {
 #[test]
 fn a_difference_shows() {
     let differ = |left: &str, right: &str| {
-        assert_ne!(hash(&lines(left)), hash(&lines(right)), "{left} | {right}")
+        assert_ne!(hash(&lines(left)), hash(&lines(right)), "{left} | {right}");
     };
     differ("", "0 SET a 1");
     differ("0 SET a 1", "1 SET a 1");
@@ -57,7 +57,7 @@ fn a_difference_shows() {
 #[test]
 fn another_way_to_the_same_state_does_not() {
     let agree = |left: &[String], right: &[String]| {
-        assert_eq!(hash(left), hash(right), "{left:?} | {right:?}")
+        assert_eq!(hash(left), hash(right), "{left:?} | {right:?}");
     };
     let texts = |left: &str, right: &str| agree(&lines(left), &lines(right));
     texts("0 SET a 1; 0 SET b 2", "0 SET b 2; 0 SET c 1; 0 RENAME c a");

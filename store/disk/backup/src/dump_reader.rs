@@ -118,7 +118,7 @@ impl DumpReader {
                         .map_err(|error| invalid(key, &format!("cannot be loaded: {error}")))?;
                 }
                 None => {
-                    self.part.execute(0, arguments, self.now).map_err(InvalidData::Functions)?
+                    self.part.execute(0, arguments, self.now).map_err(InvalidData::Functions)?;
                 }
             }
         }

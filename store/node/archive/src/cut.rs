@@ -102,7 +102,7 @@ impl<'a> End<'a> {
             let middle = low.midpoint(high);
             match objects.segment(middle) {
                 Ok(segment) if segment.until_ms < at_ms || segment.last() < base.index => {
-                    low = middle + 1
+                    low = middle + 1;
                 }
                 Err(error) if !error.is_damage() => return Err(error),
                 // A damaged segment matters only if no earlier one completes the moment.

@@ -134,11 +134,11 @@ impl World {
                 }));
             }
             Job::WriteManifest { content, .. } => {
-                _ = self.objects.insert("manifest".to_owned(), content)
+                _ = self.objects.insert("manifest".to_owned(), content);
             }
             Job::Put { name, content } => assert_eq!(self.objects.insert(name, content), None),
             Job::Delete { before } => {
-                self.objects.retain(|name, _| name == "manifest" || *name >= before)
+                self.objects.retain(|name, _| name == "manifest" || *name >= before);
             }
             Job::Check { name } if !self.objects.contains_key(&name) => {
                 return Ok(Outcome::Missing);

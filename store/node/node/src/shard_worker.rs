@@ -454,7 +454,7 @@ impl ShardWorker {
 
         match message {
             WorkerMessage::Keepalive => {
-                heartbeats[Topic::Replication as usize].on_keepalive(now, from, worker)
+                heartbeats[Topic::Replication as usize].on_keepalive(now, from, worker);
             }
             WorkerMessage::Heartbeat(heartbeat) => {
                 let topic = heartbeat.topic;
@@ -674,7 +674,7 @@ fn add_needs(group: &Group, needs: &mut GroupNeeds) {
 
     match (leader, &mut needs.members) {
         (Some(leader), Some(all)) if !members.is_empty() => {
-            all.extend(members.into_iter().chain([leader]))
+            all.extend(members.into_iter().chain([leader]));
         }
         // Without members or a leader, the next leader may be a node that has joined since.
         _ => needs.members = None,

@@ -75,7 +75,7 @@ mod tests {
             [999, 1_029, 1_030, 2_499, 2_500].map(|now| detector.is_stalled(at(now), ran_at));
         assert_eq!(is_stalled, [false, false, true, true, false]);
         let check = |since, now, expect| {
-            assert_eq!(detector.stalled_for(at(now), at(since), ran_at), ms(expect))
+            assert_eq!(detector.stalled_for(at(now), at(since), ran_at), ms(expect));
         };
         check(1_000, 1_025, 0);
         check(1_000, 1_400, 370);

@@ -175,10 +175,10 @@ impl Cluster {
                     }
                     Effect::Send { to, message, .. } => self.sent.push_back((node, to, message)),
                     Effect::Persist { group, index } => {
-                        inputs.push_back(Input::Durable { group, index })
+                        inputs.push_back(Input::Durable { group, index });
                     }
                     Effect::CompactLog { upto, .. } => {
-                        member.log.retain(|entry| entry.index > upto)
+                        member.log.retain(|entry| entry.index > upto);
                     }
                     Effect::Respond { sequence, response } => {
                         let mut body = response.body;
@@ -196,7 +196,7 @@ impl Cluster {
                         self.list = Arc::new(self.list.apply(&command).expect("never refused"));
                     }
                     Effect::Fail { sequence, failure } => {
-                        drop(self.outcomes.insert(sequence, Err(failure)))
+                        drop(self.outcomes.insert(sequence, Err(failure)));
                     }
                     other => panic!("{other:?}"),
                 }

@@ -70,7 +70,7 @@ impl Log {
                 }
                 LogChange::RecordCommit { group, index } => self.record_commit(group, index)?,
                 LogChange::Compact { group, upto, retention } => {
-                    compactions.push((group, upto, retention))
+                    compactions.push((group, upto, retention));
                 }
                 LogChange::Forget { group } => forgotten.push(group),
             }

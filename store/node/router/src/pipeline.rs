@@ -71,7 +71,7 @@ impl Pipeline {
                 self.remainders.extend(left.map(|(at, remainder)| (done + at, remainder)));
             }
             Some(Running::Alone(transaction)) => {
-                self.outcomes.push(ready!(transaction.advance(context)))
+                self.outcomes.push(ready!(transaction.advance(context)));
             }
             Some(Running::Leaderboard(position, leaderboard)) => {
                 let outcome = ready!(leaderboard.advance(context));

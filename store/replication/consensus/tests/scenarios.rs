@@ -93,7 +93,7 @@ impl Scenario {
             ["propose", id, command] => cluster.propose(node(id), command),
             ["read", id, read] => cluster.read(node(id), number(read)),
             ["transfer", from, to] => {
-                cluster.step(node(from), Input::TransferLeadership { to: node(to) })
+                cluster.step(node(from), Input::TransferLeadership { to: node(to) });
             }
             ["show"] => return show(cluster),
             _ => panic!("`{line}` is not a command"),

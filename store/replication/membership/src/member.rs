@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn the_spelling_of_an_address_does_not_matter() {
         let check = |left, right, expect| {
-            assert_eq!(is_same_address(left, right), expect, "{left} {right}")
+            assert_eq!(is_same_address(left, right), expect, "{left} {right}");
         };
         check("http://h:2380", "https://h:2380/", true);
         check("HTTP://Host.Example.:2380", "host.example:02380", true);

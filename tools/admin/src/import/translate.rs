@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn commands_of_streams_are_translated() {
         let check = |line, expect| {
-            assert_eq!(text(&Translator::default().translate(args(line)).unwrap()), expect)
+            assert_eq!(text(&Translator::default().translate(args(line)).unwrap()), expect);
         };
         check("XADD s IDMP producer message 5-0 idmp b", "XADD s 5-0 idmp b");
         check("XADD s ACKED MAXLEN = 8 IDMPAUTO maxlen 5-0 a b", "XADD s ACKED MAXLEN = 8 5-0 a b");

@@ -143,7 +143,7 @@ pub fn flags_first(
                 }
             }
             None if words.is_empty() && argument.as_bytes().starts_with(b"-") => {
-                flags.push(argument)
+                flags.push(argument);
             }
             None => words.push(argument),
         }

@@ -124,7 +124,7 @@ mod tests {
     fn paths_select_values() {
         let root = json!({ "a": [{ "id": 1 }, { "id": 2, "b": { "id": 3 } }], "x y": 4 });
         let check = |path, expect| {
-            assert_eq!(json!(super::select(&root, path).expect("valid")), expect, "{path}")
+            assert_eq!(json!(super::select(&root, path).expect("valid")), expect, "{path}");
         };
         check("$.a[0].id", json!([1]));
         check("$.a[-1].b", json!([{ "id": 3 }]));

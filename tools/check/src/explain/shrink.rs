@@ -94,9 +94,9 @@ impl Search<'_, '_> {
         while fails - passes > 1 {
             let middle = usize::midpoint(passes, fails);
             if self.take(&self.keep.closed_part(&all[..middle]))? {
-                fails = middle
+                fails = middle;
             } else {
-                passes = middle
+                passes = middle;
             }
         }
         Ok(())

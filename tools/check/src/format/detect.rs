@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn each_format_is_recognised() {
         let check = |text: &str, expect: Option<Format>| {
-            assert_eq!(detect(text.as_bytes()), expect, "{text}")
+            assert_eq!(detect(text.as_bytes()), expect, "{text}");
         };
         for text in [
             "{:type :ok}",

@@ -224,9 +224,9 @@ impl Graph {
                 }
                 reached[edge.to as usize] = (cost, *at);
                 if is_free {
-                    next.push_front((edge.to, cost))
+                    next.push_front((edge.to, cost));
                 } else {
-                    next.push_back((edge.to, cost))
+                    next.push_back((edge.to, cost));
                 }
             }
         }

@@ -166,7 +166,7 @@ fn flags(txns: &Txns) -> Vec<u8> {
         match access {
             Mop::Write { key, .. } => written_by[*key as usize] = txn,
             Mop::Read { key, .. } if written_by[*key as usize] != txn => {
-                flags[mop as usize] |= EXTERNAL
+                flags[mop as usize] |= EXTERNAL;
             }
             Mop::Read { .. } => {}
         }

@@ -97,7 +97,7 @@ fn a_counter_stays_within_its_bounds() {
     let add = |delta, outcome| ("add", int(delta), NIL, outcome);
     let read = |value| ("read", NIL, int(value), Done);
     let check = |ops: &[_], expect, names: &[&str]| {
-        check(Workload::CounterBounds, &in_turn(ops), expect, names)
+        check(Workload::CounterBounds, &in_turn(ops), expect, names);
     };
     check(&[add(2, Done), add(3, Info), read(2), read(5)], VerdictKind::Holds, &[]);
     check(&[add(2, Done), add(3, Done), read(4)], VerdictKind::Violated, &["read too low"]);

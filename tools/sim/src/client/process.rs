@@ -518,10 +518,10 @@ impl Process {
                 self.end(&End::done(Value::Int(revision)), turn);
             }
             WatchUpdate::Refused => {
-                self.end(&End::failed(Why::Message("the watch was refused")), turn)
+                self.end(&End::failed(Why::Message("the watch was refused")), turn);
             }
             WatchUpdate::Gone => {
-                self.end(&End::failed(Why::Message("the watch stream was closed")), turn)
+                self.end(&End::failed(Why::Message("the watch stream was closed")), turn);
             }
             WatchUpdate::Created | WatchUpdate::Progress | WatchUpdate::Other => {}
         }

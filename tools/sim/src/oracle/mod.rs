@@ -187,7 +187,7 @@ impl Oracle {
             let max_staleness = max_staleness.map(longest);
             due.into_iter().for_each(|due| invariants.deadlines.on_request(node, request, due));
             invariants.redis_data.iter_mut().for_each(|redis_data| {
-                redis_data.on_request(now, node, request, body, seen, max_staleness)
+                redis_data.on_request(now, node, request, body, seen, max_staleness);
             });
             Ok(())
         });

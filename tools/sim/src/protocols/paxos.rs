@@ -163,7 +163,7 @@ impl Core for Paxos {
             Input::Request { command } => match (&self.role, self.leader) {
                 (Role::Leader(_), _) => self.propose(Some(command), out),
                 (_, Some(to)) => {
-                    out.push(Effect::Send { to, message: Message::Request { command } })
+                    out.push(Effect::Send { to, message: Message::Request { command } });
                 }
                 // The client repeats its request.
                 (_, None) => {}

@@ -20,10 +20,10 @@ pub(super) fn simplify(search: &mut Search<'_>) {
     leave_keyspaces_out(search);
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.skews_ms.clear()));
     attempt(search, |scenario| {
-        scenario.redis.iter_mut().for_each(|redis| redis.max_staleness_ms = None)
+        scenario.redis.iter_mut().for_each(|redis| redis.max_staleness_ms = None);
     });
     attempt(search, |scenario| {
-        scenario.redis.iter_mut().for_each(|redis| redis.leader_region = None)
+        scenario.redis.iter_mut().for_each(|redis| redis.leader_region = None);
     });
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.maxmemory = None));
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.tracking = false));
@@ -42,7 +42,7 @@ pub(super) fn simplify(search: &mut Search<'_>) {
             .for_each(|keyspace| (keyspace.replicas, keyspace.shards) = (None, 1));
     });
     attempt(search, |scenario| {
-        scenario.leaderless.iter_mut().for_each(|keyspace| keyspace.shards = 1)
+        scenario.leaderless.iter_mut().for_each(|keyspace| keyspace.shards = 1);
     });
     let plain = Settings::plain(search.best().hosts());
     if search.best().settings == plain
@@ -115,7 +115,7 @@ fn simplify_clocks(search: &mut Search<'_>) {
         let now = search.best().settings.clocks[position];
         attempt(search, |scenario| clock(scenario, ClockSettings { drift_ppm: 0, ..now }));
         attempt(search, |scenario| {
-            clock(scenario, ClockSettings { offset_ms: plain.offset_ms, ..now })
+            clock(scenario, ClockSettings { offset_ms: plain.offset_ms, ..now });
         });
     }
 }

@@ -155,7 +155,7 @@ impl World {
             FaultKind::OldCopy { .. } => self.hosts[&id].copy_replicas(&self.env),
             FaultKind::ClockJump { by_ms, .. } => self.hosts[&id].jump_clock(*by_ms, &mut self.env),
             FaultKind::ClockDrift { ppm, .. } => {
-                self.hosts[&id].set_drift(Some(*ppm), &mut self.env)
+                self.hosts[&id].set_drift(Some(*ppm), &mut self.env);
             }
             FaultKind::ClockStrobe { .. } => self.strobe(fault, false),
             FaultKind::Isolate { .. }
@@ -196,7 +196,7 @@ impl World {
                 self.operate(id);
             }
             (FaultKind::ClockDrift { .. }, Some(id)) => {
-                self.hosts[&id].set_drift(None, &mut self.env)
+                self.hosts[&id].set_drift(None, &mut self.env);
             }
             (FaultKind::Crash { .. }, Some(id)) => self.host(id).plan_crash(None),
             (FaultKind::OldCopy { .. }, Some(id)) => self.revert_replicas(id),

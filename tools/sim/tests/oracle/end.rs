@@ -19,7 +19,7 @@ fn lead(oracle: &mut Oracle) -> (ShardWorker, Kv) {
                     inputs.push(Input::Persisted { group, write });
                 }
                 Effect::Became { role, term, .. } => {
-                    oracle.on_became(Time(S), ONE, role, term, &node)
+                    oracle.on_became(Time(S), ONE, role, term, &node);
                 }
                 Effect::Apply { group, entries } => {
                     let last =
@@ -59,7 +59,7 @@ fn a_healed_core_must_have_a_leader_one_state_and_no_pending_requests() {
     let broken = Some(Invariant::Liveness);
     check(None, run(|_, _| (), 9 * S));
     check(broken, |oracle| {
-        oracle.on_end(Time(S), Time(0), &[(ONE, &node(ONE, &[]), &empty().view())])
+        oracle.on_end(Time(S), Time(0), &[(ONE, &node(ONE, &[]), &empty().view())]);
     });
     // A read without a response.
     check(

@@ -56,7 +56,7 @@ impl RedisSession {
             Err(failure) => {
                 let error = failure.to_string();
                 labels.iter().for_each(|label| {
-                    self.count_error(*label, blame::of_failure(*failure), &error)
+                    self.count_error(*label, blame::of_failure(*failure), &error);
                 });
             }
         }

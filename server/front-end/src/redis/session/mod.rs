@@ -343,7 +343,7 @@ impl RedisSession {
             Ok(Response::Replies(replies)) => replies,
             Err(failure) => {
                 audited.into_iter().for_each(|(_, pending)| {
-                    pending.end(Some(audit::outcome_of(&failure.reply())))
+                    pending.end(Some(audit::outcome_of(&failure.reply())));
                 });
                 return response;
             }
@@ -358,7 +358,7 @@ impl RedisSession {
             replies => replies,
         };
         audited.into_iter().for_each(|(position, pending)| {
-            pending.end(replies.get(position).map(audit::outcome_of))
+            pending.end(replies.get(position).map(audit::outcome_of));
         });
         for position in listing {
             rights

@@ -496,7 +496,7 @@ impl Driver {
                     Ok(Some((saga, revision))) => self.step(Input::Orphan { saga, revision }),
                     Ok(None) => {}
                     Err(error) => {
-                        tracing::debug!(key = entry.key, %error, "cannot take a saga yet")
+                        tracing::debug!(key = entry.key, %error, "cannot take a saga yet");
                     }
                 }
                 self.search.on_read(&entry, self.coordinator.drives(id_of(&entry)));

@@ -263,7 +263,7 @@ impl World {
         let past = replica.seen.clone();
         if let Some((update, commands)) = work(&mut replica.data, &replica.tables, dot) {
             replica.in_cached(|cached, tables| {
-                cached.merge(tables, dot, update.time, &update.body).unwrap()
+                cached.merge(tables, dot, update.time, &update.body).unwrap();
             });
             replica.seen.raise(dot.replica, dot.sequence);
             replica.log.push(self.sent.len());

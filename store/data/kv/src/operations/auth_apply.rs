@@ -73,7 +73,7 @@ impl AuthChange<'_> {
             AuthCommand::Enable { secret } => self.auth_enable(secret)?,
             AuthCommand::Disable => self.auth_disable(),
             AuthCommand::UserAdd { name, password_hash } => {
-                self.user_add(name, password_hash.as_ref())?
+                self.user_add(name, password_hash.as_ref())?;
             }
             AuthCommand::UserDelete { name } => self.user_delete(name)?,
             AuthCommand::UserChangePassword { name, password_hash } => {

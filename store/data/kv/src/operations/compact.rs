@@ -62,7 +62,7 @@ impl Store {
             match kept {
                 None => self.rows.delete_unhashed(row::HISTORY, key),
                 Some(kept) if version_key.is_some() => {
-                    self.rows.put_unhashed(row::HISTORY, key, kept)
+                    self.rows.put_unhashed(row::HISTORY, key, kept);
                 }
                 Some(_) => {}
             }

@@ -134,7 +134,7 @@ fn the_number_of_alarms_is_limited() {
 #[test]
 fn the_growth_of_each_command() {
     let check = |command: &Command, expect: u64| {
-        assert_eq!(growth_len_bytes(command), expect, "{command:?}")
+        assert_eq!(growth_len_bytes(command), expect, "{command:?}");
     };
     let put = |value: &str| Operation::Put(put("key", value));
     check(&Command::Put(super::put("key", "value")), 264);

@@ -273,7 +273,7 @@ impl Database {
             }
             Before::Part(before) => self.revert(position, version, |body| body.restore(before)),
             Before::Expiry(at_ms) => {
-                drop(self.revert(position, version, |body| body.set_expiry(at_ms)))
+                self.revert(position, version, |body| body.set_expiry(at_ms));
             }
             Before::Present(record) => {
                 self.absent[counter(record.body.name())] = version;

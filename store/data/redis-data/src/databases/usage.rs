@@ -160,7 +160,7 @@ mod tests {
         uses.begin(START_MS, 0);
         uses.begin(START_MS + 10_000, 0);
         let about = |expect: u64| {
-            assert!(uses.idle_ms(&key).abs_diff(expect) <= 64, "{}", uses.idle_ms(&key))
+            assert!(uses.idle_ms(&key).abs_diff(expect) <= 64, "{}", uses.idle_ms(&key));
         };
         about(10_000);
         uses.note(&key);

@@ -540,7 +540,7 @@ mod tests {
         let mut waiting = Waiting::new(99);
         dataset.set_memory_meter(Some(std::sync::Arc::new(TenMegabytes)));
         (0..20).for_each(|client| {
-            blocked(&mut dataset, &mut waiting, client, "XREAD BLOCK 0 STREAMS a 0")
+            blocked(&mut dataset, &mut waiting, client, "XREAD BLOCK 0 STREAMS a 0");
         });
         let replies =
             served(&mut dataset, &mut waiting, &format!("XADD a * f {}", "x".repeat(1 << 20)));

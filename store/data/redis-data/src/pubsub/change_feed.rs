@@ -552,7 +552,7 @@ mod tests {
                 }
                 match decode_whole(message.encoded().into()).unwrap() {
                     FeedMessage::Poll(poll) => {
-                        self.nodes[to].on_poll(self.now, from, poll, &mut out)
+                        self.nodes[to].on_poll(self.now, from, poll, &mut out);
                     }
                     FeedMessage::Response(response) => {
                         self.nodes[to].on_response(self.now, from, response, &mut out);

@@ -90,7 +90,7 @@ impl TrackedKeys {
         match message {
             FeedMessage::Poll(poll) => self.activate(|feed| feed.on_poll(now, from, poll, out)),
             FeedMessage::Response(response) => {
-                self.feed(|feed| feed.on_response(now, from, response, out))
+                self.feed(|feed| feed.on_response(now, from, response, out));
             }
         }
     }
@@ -134,7 +134,7 @@ impl TrackedKeys {
         // The flag is set first. So a replica reports each entry after the index that is read here.
         if !self.is_active.swap(true, Ordering::SeqCst) {
             applied.iter().for_each(|(group, index)| {
-                feed.restart(*group, LogIndex(index.load(Ordering::SeqCst)))
+                feed.restart(*group, LogIndex(index.load(Ordering::SeqCst)));
             });
         }
         work(feed);

@@ -47,7 +47,7 @@ impl Pack {
         match len {
             0..SHORT_LEN_BYTES => self.bytes.push(0x80 | len as u8),
             SHORT_LEN_BYTES..MIDDLE_LEN_BYTES => {
-                self.bytes.extend([0xe0 | (len >> 8) as u8, len as u8])
+                self.bytes.extend([0xe0 | (len >> 8) as u8, len as u8]);
             }
             _ => {
                 self.bytes.push(0xf0);

@@ -168,7 +168,7 @@ impl Export {
                 self.note_elements(database, key, Some("set"), members);
             }
             Change::PutScore { key, member, .. } => {
-                self.note_elements(database, key, Some("zset"), [member])
+                self.note_elements(database, key, Some("zset"), [member]);
             }
             Change::PutScores { key, scores } => {
                 self.note_elements(
@@ -179,7 +179,7 @@ impl Export {
                 );
             }
             Change::RemoveScores { key, members } => {
-                self.note_elements(database, key, Some("zset"), members)
+                self.note_elements(database, key, Some("zset"), members);
             }
             // `note_removed` has seen their elements.
             Change::RemoveBetween { .. } | Change::ExpireFields { .. } => {}

@@ -218,7 +218,7 @@ impl Body {
     pub(crate) fn replace(&mut self, mut other: Body) -> Body {
         match (&mut self.0, &mut other.0) {
             (Layout::Packed(own), Layout::Packed(new)) if own.len() == new.len() => {
-                own.swap_with_slice(new)
+                own.swap_with_slice(new);
             }
             _ => std::mem::swap(self, &mut other),
         }
@@ -276,7 +276,7 @@ impl Body {
             (Before::Packed(body), Some(_)) => *self = body,
             (Before::String(before), Some(Large::String(text))) => text.restore(*before),
             (Before::Table(before), Some(Large::Hash(table) | Large::Set(table))) => {
-                table.restore(before)
+                table.restore(before);
             }
             (Before::List(before), Some(Large::List(chunks))) => list::restore(chunks, before),
             (Before::SortedSet(before), Some(Large::SortedSet(ranked))) => ranked.restore(before),

@@ -173,7 +173,7 @@ mod tests {
         let texts = ["a b a c a", "a c a b a", "a b c a a", "a a b c a", "a b a c a a", "a"];
         for (at, one) in texts.iter().enumerate() {
             texts[..at].iter().for_each(|other| {
-                assert_ne!(all(one).digest(), all(other).digest(), "{one}, {other}")
+                assert_ne!(all(one).digest(), all(other).digest(), "{one}, {other}");
             });
         }
     }

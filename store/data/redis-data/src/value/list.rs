@@ -172,7 +172,7 @@ fn splice(editor: &mut Editor<'_>, positions: Range<usize>, value: Option<&[u8]>
     match value {
         Some(value) => {
             compact(value, |stored| {
-                editor.splice(Form::List, range, &[&Varint::len_of(stored), stored])
+                editor.splice(Form::List, range, &[&Varint::len_of(stored), stored]);
             });
         }
         None => editor.splice(Form::List, range, &[]),
@@ -256,10 +256,10 @@ pub(super) fn restore(chunks: &mut Chunks, before: Before) {
     match before {
         Before::Shorter(end, count) => chunks.pop(end, count, |_| ()),
         Before::Longer(end, gone) => {
-            Entries(&gone).reversed().for_each(|element| chunks.push(end, element))
+            Entries(&gone).reversed().for_each(|element| chunks.push(end, element));
         }
         Before::Chunks(end, gone) => {
-            gone.into_iter().rev().for_each(|chunk| chunks.push_chunk(end, chunk))
+            gone.into_iter().rev().for_each(|chunk| chunks.push_chunk(end, chunk));
         }
         Before::Element(index, element) => drop(chunks.replace(index, &element)),
         Before::Without(index) => drop(chunks.remove(&[index])),

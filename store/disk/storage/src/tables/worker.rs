@@ -154,7 +154,7 @@ impl Worker {
         for attempt in 1.. {
             match self.directory.change(CompressionType::None, flush) {
                 Err(TableError::Full) if attempt < FLUSH_ATTEMPTS => {
-                    std::thread::sleep(FLUSH_PAUSE)
+                    std::thread::sleep(FLUSH_PAUSE);
                 }
                 done => {
                     done?;

@@ -190,7 +190,7 @@ impl Session<'_> {
                 match effect {
                     Effect::Run(id, job) => jobs.push(async move { (id, self.execute(job).await) }),
                     Effect::Archived { group, upto } => {
-                        self.node.set_archived(Some(group), Some(upto))
+                        self.node.set_archived(Some(group), Some(upto));
                     }
                     Effect::Gap { group, since_ms } => {
                         tracing::warn!(shard = %group, since_ms, "the backup has a gap, and continues with a new snapshot");

@@ -129,7 +129,7 @@ impl Scrubber {
             // The log has deleted or reused the file meanwhile.
             Err(_) if self.segments().iter().all(|(sequence, _)| *sequence != segment.0) => {}
             Err(error @ WalError::Disk(quorate_storage::DiskError::Failed { .. })) => {
-                self.on_error(&error)
+                self.on_error(&error);
             }
             Err(error) => {
                 self.on_damage(&error.to_string());
@@ -203,7 +203,7 @@ impl Scrubber {
                         "deleted data that was set aside, because this node is repaired"
                     ),
                     Err(error) => {
-                        tracing::warn!(?path, %error, "cannot delete data that was set aside")
+                        tracing::warn!(?path, %error, "cannot delete data that was set aside");
                     }
                 }
             }

@@ -122,7 +122,7 @@ impl DiskSpace {
                  free disk space"
             ),
             (true, None) => {
-                tracing::info!("enough disk space is free again: all writes are accepted")
+                tracing::info!("enough disk space is free again: all writes are accepted");
             }
             _ => {}
         }

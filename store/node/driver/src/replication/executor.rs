@@ -227,7 +227,7 @@ impl Executor {
             {
                 let unix = self.node.clock.unix();
                 self.step_monitor(|monitor, out| {
-                    monitor.on_message(now, unix, from, sent_at, message, out)
+                    monitor.on_message(now, unix, from, sent_at, message, out);
                 });
             }
             Event::Input(Input::Peer {
@@ -504,7 +504,7 @@ impl Executor {
                 self.apply(group, MachineInput::Redis { message, unix });
             }
             Effect::Fail { sequence, failure } => {
-                completions.push((sequence, Completion::Failed(failure)))
+                completions.push((sequence, Completion::Failed(failure)));
             }
             Effect::ReadSnapshot { group, request } => {
                 maintenance.send(MaintenanceJob::ReadSnapshot { group, request });

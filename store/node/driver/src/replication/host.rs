@@ -123,7 +123,7 @@ impl Host {
             shard.inbox.complete_while_busy(Event::Shard(change));
         }
         purged.iter().for_each(|hosted| {
-            tracing::info!(keyspace = hosted.name, "deleting the data of a keyspace")
+            tracing::info!(keyspace = hosted.name, "deleting the data of a keyspace");
         });
         is_done
     }

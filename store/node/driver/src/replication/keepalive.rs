@@ -60,7 +60,7 @@ impl StallMonitor {
     pub fn set_keepalives(&self, core: &ShardWorker) {
         let mut keepalives = Keepalives::new();
         core.keepalives().for_each(|(to, group, message)| {
-            keepalives.entry(to).or_default().push((group, message))
+            keepalives.entry(to).or_default().push((group, message));
         });
         let keepalives = Arc::new(keepalives);
         *self.own.keepalives.hold() = keepalives;

@@ -138,7 +138,7 @@ impl Keyspace {
         {
             match self.activity().keys.try_lock() {
                 Ok(mut keys) if keys.len() < SAMPLES_MAX => {
-                    keys.push((shard as u32, printable(key)))
+                    keys.push((shard as u32, printable(key)));
                 }
                 _ => return,
             }

@@ -561,7 +561,7 @@ impl Applier {
         for effect in effects.drain(..) {
             match effect {
                 MachineEffect::Publish { view, clock_offset_ns } => {
-                    group.publish(view, clock_offset_ns)
+                    group.publish(view, clock_offset_ns);
                 }
                 MachineEffect::WriteResult { sequence, response: reply } => {
                     completions.push((sequence, Completion::Write(reply)));
@@ -574,10 +574,10 @@ impl Applier {
                     completions.push((sequence, Completion::of_redis(response)));
                 }
                 MachineEffect::EndTicket { ticket, outcome } => {
-                    self.inline.tickets.end(ticket, outcome)
+                    self.inline.tickets.end(ticket, outcome);
                 }
                 MachineEffect::PublishMessages { messages } => {
-                    self.shared.pubsub.publish_later(messages)
+                    self.shared.pubsub.publish_later(messages);
                 }
                 MachineEffect::ExpiryPostponed { lease, limit_len_bytes } => {
                     log_postponed(&group.name(), lease, limit_len_bytes);

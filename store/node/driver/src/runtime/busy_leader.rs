@@ -164,7 +164,7 @@ impl BusyLeader {
                 self.shared.waiters.complete_all(vec![(sequence, Completion::of_redis(response))]);
             }
             Origin::Member(to, number) => {
-                self.send_to_group(ToGroup::Respond { to, number, response })
+                self.send_to_group(ToGroup::Respond { to, number, response });
             }
             Origin::Shard(..) => unreachable!("requests of other shards wait"),
         }

@@ -178,7 +178,7 @@ impl EntryRecorder for CrashFile {
         match File::create(&self.path) {
             Ok(file) => drop(self.file.set(file)),
             Err(error) => {
-                tracing::warn!(%error, "cannot record at which log entry this node crashes")
+                tracing::warn!(%error, "cannot record at which log entry this node crashes");
             }
         }
         if self.has_crashed {

@@ -544,7 +544,7 @@ impl Accepted {
             PeerMessage::Links(_) => {
                 let unix = node.clock.unix();
                 return node.shared.monitor.with(|monitor| {
-                    monitor.on_message(now, unix, from, now, message, &mut Vec::new())
+                    monitor.on_message(now, unix, from, now, message, &mut Vec::new());
                 });
             }
             PeerMessage::Introduction { client_urls } => {

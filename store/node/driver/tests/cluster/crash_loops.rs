@@ -195,7 +195,7 @@ async fn skip_update(declared: &str) {
     match start(&configs[0]) {
         Ok(node) => nodes.push(node),
         Err(error) => {
-            assert!(matches!(error, StartError::Open(OpenError::EntryApplied { .. })), "{error}")
+            assert!(matches!(error, StartError::Open(OpenError::EntryApplied { .. })), "{error}");
         }
     }
     works(&nodes, "later", 3).await;

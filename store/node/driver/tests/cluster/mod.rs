@@ -254,7 +254,7 @@ async fn a_member_that_lost_its_disk_does_not_vote() {
     let dir = tempfile::tempdir().expect("a directory");
     let configs = configs(dir.path(), 3);
     let lose = |at: usize| {
-        std::fs::remove_dir_all(dir.path().join(&configs[at].name)).expect("it was there")
+        std::fs::remove_dir_all(dir.path().join(&configs[at].name)).expect("it was there");
     };
     let mut nodes: Vec<Running> =
         configs.iter().map(|config| start(config).expect("starts")).collect();

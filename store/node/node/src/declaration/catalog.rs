@@ -80,7 +80,7 @@ impl Declarations {
             };
             match *state {
                 KeyspaceState::Serving => {
-                    drop(declared.keyspaces.insert(keyspace.name.clone(), keyspace))
+                    drop(declared.keyspaces.insert(keyspace.name.clone(), keyspace));
                 }
                 state => declared.hidden.push(Hidden { keyspace, state }),
             }

@@ -327,7 +327,7 @@ impl Group {
                 self.submit(now, out);
             }
             Input::Stalled { duration } => {
-                self.raft_step(now, raft::Input::Stalled { duration }, out)
+                self.raft_step(now, raft::Input::Stalled { duration }, out);
             }
             Input::Tick { .. } => self.on_tick(now, out),
         }

@@ -94,7 +94,7 @@ impl Group {
             }
             ToGroup::Persist { index } => out.push(Effect::Persist { group: self.id, index }),
             ToGroup::Offered => {
-                out.push(Effect::Redis { group: self.id, message: ToMachine::AcceptOffer })
+                out.push(Effect::Redis { group: self.id, message: ToMachine::AcceptOffer });
             }
             ToGroup::Accepted { at, campaigns } => self.on_accepted(now, at, campaigns, out),
             ToGroup::Cancel { origin } => forwarding.cancel(context, origin, out),
@@ -155,7 +155,7 @@ impl Group {
             RedisMessage::ScriptRuns { number } => forwarding.on_script_runs(context, number),
             RedisMessage::Leads { term, members } => self.on_leads(now, from, term, members, out),
             RedisMessage::Present { is_uninformed } => {
-                self.on_present(now, from, is_uninformed, out)
+                self.on_present(now, from, is_uninformed, out);
             }
             RedisMessage::Outcomes { term, since, seen, outcomes } => {
                 forwarding.on_outcomes(context, since, term, seen, outcomes, out);

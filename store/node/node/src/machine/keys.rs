@@ -198,7 +198,7 @@ impl KeysMachine {
                 self.hub_step(now, HubInput::Consumed { stream, len_bytes })?;
             }
             MachineInput::CloseStream { stream } => {
-                self.hub_step(now, HubInput::Close { stream })?
+                self.hub_step(now, HubInput::Close { stream })?;
             }
             // `Machine::step` stores snapshots, and messages for Redis data do not apply.
             MachineInput::StoreSnapshot { .. } | MachineInput::Redis { .. } => {}

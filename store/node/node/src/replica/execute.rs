@@ -123,7 +123,7 @@ impl Replica {
                 Some(failure) => fail(self.id, queued.0.origin, failure, out),
                 None if self.is_paused() => self.requests.pause(now, queued, out),
                 None if !self.core.has_data() => {
-                    fail(self.id, queued.0.origin, RequestFailure::Loading, out)
+                    fail(self.id, queued.0.origin, RequestFailure::Loading, out);
                 }
                 None if !self.has_seen_updates(&queued.0.body) => {
                     self.requests.wait_for_updates(now, queued, out);

@@ -279,7 +279,7 @@ impl Replica {
         for record in entries.iter().filter_map(|entry| log::record(entry.clone()).ok()) {
             match record {
                 leaderless::Record::Update(update) => {
-                    dots.push((update.dot.replica, update.dot.sequence))
+                    dots.push((update.dot.replica, update.dot.sequence));
                 }
                 leaderless::Record::RowsMerged(merged) => dots.extend(merged.iter()),
                 leaderless::Record::Incarnation(_) | leaderless::Record::Replicas(_) => {}
@@ -482,7 +482,7 @@ impl Replica {
                     self.rows.on_changed(now, self.data.changed_rows());
                 }
                 leaderless::Effect::Replicated { sequence } => {
-                    self.responses.on_replicated(sequence, out)
+                    self.responses.on_replicated(sequence, out);
                 }
                 effect => self.deferred.push_back(effect),
             }

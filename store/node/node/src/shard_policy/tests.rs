@@ -102,7 +102,7 @@ impl World {
             match proposal {
                 Proposal::Members(command) => self.apply(command),
                 Proposal::Split { at, .. } => {
-                    self.change(&Change::Split { name: "data".into(), at: *at })
+                    self.change(&Change::Split { name: "data".into(), at: *at });
                 }
             }
         }

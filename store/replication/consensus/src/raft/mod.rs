@@ -194,7 +194,7 @@ impl Raft {
             }
             Input::SnapshotReadFailed { to } => self.on_snapshot_read_failed(to),
             Input::SnapshotStored { index, sequence } => {
-                self.on_snapshot_stored(index, sequence, out)
+                self.on_snapshot_stored(index, sequence, out);
             }
             Input::FirstState { meta, campaigns } => self.on_first_state(meta, campaigns, out),
             Input::TransferLeadership { to } => self.on_transfer_leadership(to, out),
@@ -203,7 +203,7 @@ impl Raft {
             Input::ContinueAlone { meta } => self.on_continue_alone(&meta, out),
             Input::DataDeleted => self.on_data_deleted(),
             Input::InitialMembers { members, campaigns } => {
-                self.on_initial_members(members, campaigns)
+                self.on_initial_members(members, campaigns);
             }
             Input::Stalled { duration } => self.on_stalled(duration),
             Input::Tick => self.on_tick(out),
@@ -337,13 +337,13 @@ impl Raft {
                 unreachable!("handled before the term was checked")
             }
             Body::PreVoteReply { granted, gap_before } => {
-                self.on_pre_vote_reply(from, granted, gap_before)
+                self.on_pre_vote_reply(from, granted, gap_before);
             }
             Body::Vote { last_index, last_term, .. } => {
-                self.on_vote(from, last_index, last_term, out)
+                self.on_vote(from, last_index, last_term, out);
             }
             Body::VoteReply { granted, gap_before } => {
-                self.on_vote_reply(from, granted, gap_before, out)
+                self.on_vote_reply(from, granted, gap_before, out);
             }
             Body::Append { previous_index, previous_term, entries, commit } => {
                 self.on_append(from, previous_index, previous_term, entries, commit, out);
@@ -358,7 +358,7 @@ impl Raft {
                 self.on_snapshot_chunk(from, meta, sequence, data, last, out);
             }
             Body::SnapshotProgress { index, next } => {
-                self.on_snapshot_progress(from, index, next, out)
+                self.on_snapshot_progress(from, index, next, out);
             }
             Body::Forward { forward, proposals } => self.on_forward(from, forward, proposals, out),
             Body::ForwardRejected { forward, ids, reason } => {

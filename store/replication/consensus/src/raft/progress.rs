@@ -302,7 +302,7 @@ impl Progress {
         self.matched = self.matched.max(matched);
         match self.state {
             ProgressState::Probe if is_news || matched.next() >= self.next => {
-                self.become_replicate()
+                self.become_replicate();
             }
             ProgressState::Probe => {}
             ProgressState::Snapshot => self.next = self.next.max(matched.next()),

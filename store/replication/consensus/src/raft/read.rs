@@ -203,10 +203,10 @@ impl Raft {
     fn confirm_read(&mut self, waiter: Waiter, index: LogIndex, out: &mut Vec<Effect>) {
         match waiter {
             Waiter::Remote(to, id) => {
-                self.send(to, Body::ReadIndexReply { id, index: Some(index) }, out)
+                self.send(to, Body::ReadIndexReply { id, index: Some(index) }, out);
             }
             Waiter::Local(id) if index <= self.apply.applied() => {
-                out.push(Effect::ReadReady { id, index })
+                out.push(Effect::ReadReady { id, index });
             }
             Waiter::Local(id) => {
                 bug!(READ_BEFORE_APPLIED, return out.push(Effect::ReadReady { id, index }));

@@ -169,7 +169,7 @@ impl Cluster {
                 self.member(id).responses.push(line.trim().to_string());
             }
             Effect::ReadSnapshot { to, index, sequence } => {
-                self.read_snapshot(id, to, index, sequence)
+                self.read_snapshot(id, to, index, sequence);
             }
             Effect::StoreSnapshot { meta, sequence, last, .. } => {
                 if last {

@@ -173,7 +173,7 @@ impl World {
     fn execute(&mut self, node: NodeId, effect: Effect) {
         match effect {
             Effect::Append { position, records, then } => {
-                self.member(node).append(position, records, then)
+                self.member(node).append(position, records, then);
             }
             Effect::Send { to, message } => self.send(node, to, message),
             Effect::Deliver { updates } => {

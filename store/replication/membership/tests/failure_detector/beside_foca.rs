@@ -66,10 +66,10 @@ impl FocaMember {
         while let Some(notification) = self.runtime.to_notify() {
             match notification {
                 OwnedNotification::MemberUp(peer) => {
-                    out.changed.push((NodeId(peer.id), MemberState::Alive))
+                    out.changed.push((NodeId(peer.id), MemberState::Alive));
                 }
                 OwnedNotification::MemberDown(peer) => {
-                    out.changed.push((NodeId(peer.id), MemberState::Dead))
+                    out.changed.push((NodeId(peer.id), MemberState::Dead));
                 }
                 _ => {}
             }

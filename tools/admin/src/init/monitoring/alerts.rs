@@ -177,7 +177,7 @@ mod tests {
             let words = alert.condition.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
             let metrics = words.filter(|word| word.starts_with("quorate_"));
             metrics.for_each(|name| {
-                assert!(known.iter().any(|known| known == name), "{}: {name}", alert.name)
+                assert!(known.iter().any(|known| known == name), "{}: {name}", alert.name);
             });
             assert!(
                 !alert.summary.contains('\'') && !alert.description.contains('\''),
@@ -205,7 +205,7 @@ mod tests {
         match tested {
             Err(_) => quorate_processes::skip("promtool is not installed"),
             Ok(output) => {
-                assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr))
+                assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
             }
         }
     }

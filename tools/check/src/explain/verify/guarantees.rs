@@ -210,7 +210,7 @@ impl<'o, 'h> Guarantees<'o, 'h> {
                 budget.step(1)?;
                 match self.level {
                     Level::MonotonicWrites if !self.rw_sets.writes[id.at()].is_empty() => {
-                        next.push(*id)
+                        next.push(*id);
                     }
                     Level::WritesFollowReads => {
                         next.extend(

@@ -50,7 +50,7 @@ pub fn sort(
             while let Some(Reverse((_, node))) = heap.pop() {
                 order.push(node);
                 release(graph, node, &mut open, budget, |to| {
-                    heap.push(Reverse((priority(to), to)))
+                    heap.push(Reverse((priority(to), to)));
                 })?;
             }
         }
@@ -218,7 +218,7 @@ mod tests {
         let budget = Budget::unlimited();
         let mut held = budget.hold(0).unwrap();
         let rows = Rows::build(count, &mut held, |emit| {
-            edges.iter().for_each(|(from, to)| emit(*from, *to))
+            edges.iter().for_each(|(from, to)| emit(*from, *to));
         });
         rows.unwrap()
     }

@@ -250,7 +250,7 @@ mod tests {
                 .filter(|(from, to)| from < to)
                 .collect();
             let rows = Rows::build(count as usize, &mut held, |emit| {
-                certain.iter().for_each(|(a, b)| emit(*a, *b))
+                certain.iter().for_each(|(a, b)| emit(*a, *b));
             });
             let rows = rows.unwrap();
             let order: Vec<u32> = (0..count).collect();

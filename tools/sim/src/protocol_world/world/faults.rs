@@ -81,7 +81,7 @@ impl<C: Core> World<'_, C> {
             | FaultKind::FlipBit { place, .. }
             | FaultKind::LatentSectorError { place, .. } => self.damage(id, false, *place, end),
             FaultKind::Wipe { what, .. } => {
-                self.damage(id, *what != Wiped::Tables, fault as u64, end)
+                self.damage(id, *what != Wiped::Tables, fault as u64, end);
             }
             FaultKind::ClockJump { by_ms, .. } | FaultKind::ClockStrobe { by_ms, .. } => {
                 self.host(id).clock.jump(now, *by_ms);
@@ -116,7 +116,7 @@ impl<C: Core> World<'_, C> {
             (FaultKind::Degrade { .. }, _) => self.network.restore(fault),
             (FaultKind::Pause { .. }, Some(id)) => self.resume(id),
             (FaultKind::SlowDisk { .. }, Some(id)) => {
-                drop(self.host(id).disk.slow_us.remove(&fault))
+                self.host(id).disk.slow_us.remove(&fault);
             }
             (FaultKind::Crash { .. }, Some(id)) => self.host(id).crash_after = None,
             // The clock jumps back once, and does not strobe.

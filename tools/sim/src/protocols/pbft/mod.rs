@@ -137,10 +137,10 @@ impl Core for Pbft {
         for record in records {
             match record {
                 Record::View(view, has_started) => {
-                    (pbft.view, pbft.has_started) = (view, has_started)
+                    (pbft.view, pbft.has_started) = (view, has_started);
                 }
                 Record::Proposal(proposal) => {
-                    pbft.slot(proposal.said.number).proposal = Some(proposal)
+                    pbft.slot(proposal.said.number).proposal = Some(proposal);
                 }
                 Record::Prepared(proof) => {
                     let number = proof.proposal.said.number;

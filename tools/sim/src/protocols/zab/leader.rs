@@ -66,7 +66,7 @@ impl Zab {
             }
             // The messages that this member sends to itself as a follower.
             Message::NewEpoch { epoch } if from == self.config.id => {
-                self.on_new_epoch(from, epoch, out)
+                self.on_new_epoch(from, epoch, out);
             }
             _ => {}
         }

@@ -295,7 +295,7 @@ impl Zab {
                 self.store(from, (zxid, command), out);
             }
             Message::UpToDate { committed: zxid } | Message::Commit { zxid } => {
-                self.commit_up_to(zxid, out)
+                self.commit_up_to(zxid, out);
             }
             _ => {}
         }

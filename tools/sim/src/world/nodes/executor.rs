@@ -95,11 +95,11 @@ impl World {
             Local::BarrierPassed => self.on_barrier_passed(id),
             Local::BackupRound => self.on_backup_round(id),
             Local::BackupJob { id: job_id, job, fails } => {
-                self.on_backup_job(id, job_id, job, fails)
+                self.on_backup_job(id, job_id, job, fails);
             }
             Local::Caches => self.tick_caches(id),
             Local::Watched { client, stream, message } => {
-                self.kv(id).on_watched(client, stream, message)
+                self.kv(id).on_watched(client, stream, message);
             }
         }
     }
@@ -230,10 +230,10 @@ impl World {
                 env.timeline.schedule_local(host.incarnation(), delay, read);
             }
             Effect::Became { group, role, term, leader } => {
-                self.on_became(id, group, role, term, leader)
+                self.on_became(id, group, role, term, leader);
             }
             Effect::Respond { sequence, response } => {
-                self.on_redis_response(id, sequence, Ok(response))
+                self.on_redis_response(id, sequence, Ok(response));
             }
             Effect::PublishMessages { .. } => unreachable!("nobody subscribes here"),
             Effect::Redis { group, message } => host.send_to_redis(group, message, env),
@@ -352,7 +352,7 @@ impl World {
             MachineEffect::ToNode(input) => running.machine(group).report(input, env),
             MachineEffect::Members { list } => self.on_members(id, &list),
             MachineEffect::Respond { sequence, response } => {
-                self.on_redis_response(id, sequence, response)
+                self.on_redis_response(id, sequence, response);
             }
             MachineEffect::Watch { stream, message } => {
                 running.connections.send(stream, message, &mut env.timeline);
@@ -504,7 +504,7 @@ impl World {
         let sent_at = Time(local.0.saturating_sub(self.env.now().since(sent_at).as_nanos() as u64));
         match message {
             message if Monitor::handles(&message) => {
-                self.send_to_monitor(to, from, sent_at, message)
+                self.send_to_monitor(to, from, sent_at, message);
             }
             PeerMessage::PubSub(message) => self.on_pubsub(to, from, message),
             message => self.step_or_keep(to, Input::Peer { from, group, message, sent_at }),

@@ -38,7 +38,7 @@ impl World {
             Ok(opened) => self.on_opened(id, opened),
             Err(error) if error.needs_new_member() => self.on_refused(id, error.to_string()),
             Err(error @ quorate_recovery::OpenError::NoCopy { .. }) => {
-                self.on_refused(id, error.to_string())
+                self.on_refused(id, error.to_string());
             }
             // An operator frees space and then restarts the node.
             Err(_) if self.hosts[&id].disk.is_full() => {

@@ -146,7 +146,7 @@ impl World {
                 }
             }
             Handling::Drop => {
-                self.env.timeline.note(id, || format!("#{number} was for an earlier process"))
+                self.env.timeline.note(id, || format!("#{number} was for an earlier process"));
             }
         }
     }

@@ -190,7 +190,7 @@ impl World {
                 self.call_shard(id, call, shard, request, quorum);
             }
             Effect::Call { call, work: Work::View { keyspace } } => {
-                self.call_keys(id, call, keyspace, None)
+                self.call_keys(id, call, keyspace, None);
             }
             Effect::Call { call, work: Work::Write { keyspace, command } } => {
                 self.call_keys(id, call, keyspace, Some(*command));

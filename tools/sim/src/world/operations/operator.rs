@@ -62,7 +62,7 @@ impl World {
                 Ok(None) if version == self.env.checks.members().catalog.version => return,
                 Ok(None) => {}
                 Err(refusal) => {
-                    self.env.timeline.note(id, || format!("it refuses a change: {refusal}"))
+                    self.env.timeline.note(id, || format!("it refuses a change: {refusal}"));
                 }
             }
         }

@@ -125,10 +125,10 @@ impl Rules {
                     rules.merge = named(&MERGES, value, "ERR MERGE must be max, min, sum or last")?;
                 }
                 () if is("best") => {
-                    best = Some(named(&BESTS, value, "ERR BEST must be highest or lowest")?)
+                    best = Some(named(&BESTS, value, "ERR BEST must be highest or lowest")?);
                 }
                 () if is("ties") => {
-                    rules.ties = named(&TIES, value, "ERR TIES must be member or time")?
+                    rules.ties = named(&TIES, value, "ERR TIES must be member or time")?;
                 }
                 () if is("season") => rules.period = Period::parse(value)?,
                 () if is("keep") => {

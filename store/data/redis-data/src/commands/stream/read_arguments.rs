@@ -75,7 +75,7 @@ impl<'a> ReadArguments<'a> {
                     return Err(only_for_groups("GROUP"));
                 }
                 [name, consumer, ..] if is(arg, "group") => {
-                    (group, at) = (Some([name, consumer]), at + 2)
+                    (group, at) = (Some([name, consumer]), at + 2);
                 }
                 _ if is(arg, "noack") && !is_group => return Err(only_for_groups("NOACK")),
                 _ if is(arg, "noack") => acknowledges = true,

@@ -90,7 +90,7 @@ impl Sweep<'_> {
                 Kind::Key => {
                     key = self.find_key(row);
                     key.into_iter().for_each(|(at, position)| {
-                        self.databases[at].keys_mut().carry_key(position)
+                        self.databases[at].keys_mut().carry_key(position);
                     });
                 }
                 Kind::Part if seen.replace(row.incarnation) == Some(row.incarnation) => {}

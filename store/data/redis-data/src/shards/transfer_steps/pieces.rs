@@ -128,7 +128,7 @@ fn put_fields<'a>(key: &Bytes, fields: impl Iterator<Item = Field<'a>>, out: &mu
 
 fn put_members(key: &Bytes, members: impl Iterator<Item = Bytes>, out: &mut Vec<Change>) {
     in_portions(members, Bytes::len, |members| {
-        out.push(Change::AddMembers { key: key.clone(), members })
+        out.push(Change::AddMembers { key: key.clone(), members });
     });
 }
 
@@ -203,7 +203,7 @@ pub(super) fn shift(change: &mut Change, by_ms: i64) {
         | Change::PutString { expiry: Expiry::At(at_ms), .. }
         | Change::WriteFields { expiry: Expiry::At(at_ms), .. } => add(at_ms),
         Change::Stream { change: StreamChange::Remember { receipt, .. }, .. } => {
-            add(&mut receipt.at_ms)
+            add(&mut receipt.at_ms);
         }
         Change::Stream {
             change: StreamChange::Group { change: GroupChange::Deliver { now_ms, entries, .. }, .. },

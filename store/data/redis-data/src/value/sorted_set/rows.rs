@@ -44,7 +44,7 @@ impl Parts for Ranked {
         let mut digest = self.digest;
         let ranking = &mut self.ranking;
         ranking.gather(&scored, |member, score| {
-            digest = digest.wrapping_add(element_digest(member, score))
+            digest = digest.wrapping_add(element_digest(member, score));
         });
         self.digest = digest;
         Ok(())

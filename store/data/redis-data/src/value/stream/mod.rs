@@ -208,7 +208,7 @@ impl Stream {
         match last {
             Some(last) => self.entries.at_mut(last).add(id, pairs),
             None => {
-                self.entries.insert(self.entries.len(), NameTable::new(id, Entries::new(id, pairs)))
+                self.entries.insert(self.entries.len(), NameTable::new(id, Entries::new(id, pairs)));
             }
         }
         let Totals { counters, len, len_bytes, digest } = &mut self.totals;
@@ -316,7 +316,7 @@ impl Stream {
             BeforeParts::Same => {}
             BeforeParts::Shorter(None) => drop(self.entries.remove(self.entries.len() - 1)),
             BeforeParts::Shorter(Some(size)) => {
-                self.entries.at_mut(self.entries.len() - 1).take_back(size)
+                self.entries.at_mut(self.entries.len() - 1).take_back(size);
             }
             BeforeParts::Longer(all) => {
                 for Removed { at, drained, block } in all.into_iter().rev() {

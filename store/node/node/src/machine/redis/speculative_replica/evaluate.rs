@@ -496,7 +496,7 @@ impl SpeculativeReplica {
             | ShardRequest::Prepare { .. }
             | ShardRequest::Finish { .. }
             | ShardRequest::Query { .. } => {
-                self.execute_cross_shard(now, term, request, batch, out)
+                self.execute_cross_shard(now, term, request, batch, out);
             }
             _ => self.execute(now, request, batch, out),
         }

@@ -285,7 +285,7 @@ impl SpeculativeReplica {
                 }
             }
             ToMachine::Responded { number, response } => {
-                self.on_shard_response(now, number, response, out)
+                self.on_shard_response(now, number, response, out);
             }
             ToMachine::Rejected { number } => self.on_rejected(now, number),
             ToMachine::LeaderChanged { term } => self.clock.on_leader(term),
