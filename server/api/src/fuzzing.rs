@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use quorate_front_end::etcd::convert;
-use quorate_front_end::grpc::{self, Messages, PREFIX_LEN_BYTES, Status};
+use quorate_front_end::grpc::{self, CallError, Messages, PREFIX_LEN_BYTES};
 use quorate_kv::TxnRequest;
 use quorate_types::Bytes;
 
@@ -16,7 +16,7 @@ const MESSAGE_LEN_MAX_BYTES: usize = 2 << 20;
 /// gzip.
 #[must_use]
 pub fn grpc_messages(body: &[u8], chunk_len_bytes: usize) -> Vec<Bytes> {
-    let frame = |chunk| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(chunk)));
+    let frame = |chunk| Ok::<_, CallError>(Frame::data(Bytes::copy_from_slice(chunk)));
     let body = StreamBody::new(futures_util::stream::iter(body.chunks(chunk_len_bytes).map(frame)));
     let mut headers = HeaderMap::new();
     headers.insert("grpc-encoding", HeaderValue::from_static("gzip"));

@@ -11,6 +11,7 @@ use quorate_driver::{Handle, help_before_sleep};
 use quorate_front_end::connections::Connection;
 use quorate_front_end::counters::Method;
 use quorate_front_end::etcd;
+use quorate_front_end::gate;
 use quorate_front_end::grpc::{self, Body, Status};
 use quorate_front_end::initial_root::StartBarrier;
 use quorate_front_end::options::{Port, ServerOptions};
@@ -101,6 +102,8 @@ async fn accept(
                 if let Some(permit) = permits.enter(server.options.memory.accounts(), needs_login) {
                     let served = connection(server.clone(), silent.clone(), handshakes.clone(), socket, permit);
                     connections.spawn_on(served, threads.next());
+                } else if server.options.port != Port::Metrics {
+                    gate::record_refused_connection(&server);
                 }
             }
         }

@@ -32,8 +32,6 @@ struct Shared {
     max: usize,
     open: AtomicUsize,
     refused: AtomicU64,
-    /// The value of `refused` at the last call of [`Connections::take_refused`].
-    taken: AtomicU64,
     stalled: AtomicU64,
     warnings: Limit,
     silent: Arc<Incomplete>,
@@ -69,7 +67,6 @@ impl Connections {
             max,
             open: AtomicUsize::new(0),
             refused: AtomicU64::new(0),
-            taken: AtomicU64::new(0),
             stalled: AtomicU64::new(0),
             warnings: Limit::new(Instant::now()),
             silent: Arc::new(Incomplete::new(max.div_ceil(2))),
@@ -126,12 +123,6 @@ impl Connections {
 
     pub fn refused(&self) -> u64 {
         self.0.refused.load(Ordering::Relaxed)
-    }
-
-    /// The number of refused connections since the last call.
-    pub fn take_refused(&self) -> u64 {
-        let refused = self.refused();
-        refused.saturating_sub(self.0.taken.fetch_max(refused, Ordering::Relaxed))
     }
 
     pub fn stalled(&self) -> u64 {

@@ -1,21 +1,34 @@
 //! etcd's codes and texts. Clients compare them character by character.
 
-use crate::observe::blame::declare;
+use crate::call_error::CallError;
+use crate::failure::{Cause, Effect};
 use quorate_driver::{RequestFailure, TableError};
 use quorate_kv::{ReadError, Refusal};
 use quorate_membership::MemberRefusal;
 use quorate_node::RefusalCause;
 use quorate_types::Revision;
-use tonic::metadata::MetadataValue;
-use tonic::{Code, Status};
+use tonic::Code;
+
+/// Names an error that etcd does not have, so that no client must compare its text.
+const ERROR_NAME: &str = "quorate-error";
 
 /// A status with etcd's prefix.
-fn status(code: Code, text: &str) -> Status {
-    Status::new(code, format!("etcdserver: {text}"))
+fn status(code: Code, text: &str) -> CallError {
+    CallError::new(code, format!("etcdserver: {text}"))
 }
 
 /// The status of a rejected request. Nothing was changed.
-pub fn refusal(refusal: Refusal) -> Status {
+pub fn refusal(refusal: Refusal) -> CallError {
+    let error = refusal_status(refusal).with_refusal(refusal);
+    match refusal {
+        // etcd has the code of an invalid request for a client without a login.
+        Refusal::UserNameEmpty => error.caused_by(Cause::Denied),
+        Refusal::SessionNotFound => error.with_metadata(ERROR_NAME, "write-session-not-found"),
+        _ => error,
+    }
+}
+
+fn refusal_status(refusal: Refusal) -> CallError {
     let (code, text) = match refusal {
         Refusal::EmptyKey => (Code::InvalidArgument, "key is not provided"),
         Refusal::KeyNotFound => (Code::InvalidArgument, "key not found"),
@@ -34,16 +47,16 @@ pub fn refusal(refusal: Refusal) -> Status {
         Refusal::Held => return failure(RequestFailure::Fenced, false),
         Refusal::Fenced => return failure(RequestFailure::ReadOnly, false),
         Refusal::NoSpace => {
-            return declare(
-                RefusalCause::Quota,
-                status(Code::ResourceExhausted, "mvcc: database space exceeded"),
-            );
+            return status(Code::ResourceExhausted, "mvcc: database space exceeded")
+                .caused_by(RefusalCause::Quota);
         }
         Refusal::TooManyAlarms => {
             (Code::ResourceExhausted, "too many alarms are raised: disarm some first")
         }
         Refusal::Corrupt => (Code::DataLoss, "corrupt cluster"),
-        Refusal::Members(refusal) => return declare(RefusalCause::Client, member_refusal(refusal)),
+        Refusal::Members(refusal) => {
+            return member_refusal(refusal).caused_by(RefusalCause::Client);
+        }
         Refusal::Compacted { .. } => {
             (Code::OutOfRange, "mvcc: required revision has been compacted")
         }
@@ -83,7 +96,7 @@ pub fn refusal(refusal: Refusal) -> Status {
     status(code, text)
 }
 
-fn member_refusal(refusal: MemberRefusal) -> Status {
+fn member_refusal(refusal: MemberRefusal) -> CallError {
     let (code, text) = match refusal {
         MemberRefusal::NotBootstrapped => (Code::FailedPrecondition, "unhealthy cluster"),
         MemberRefusal::NotFound => (Code::NotFound, "member not found"),
@@ -107,26 +120,29 @@ fn member_refusal(refusal: MemberRefusal) -> Status {
 
 /// The status of a repeated numbered write that was applied before, but whose response was too
 /// large to keep.
-pub(crate) fn response_not_kept(revision: Revision) -> Status {
+pub(crate) fn response_not_kept(revision: Revision) -> CallError {
     let text = format!(
         "the write was done before; its response was too large to keep; the store was at revision {revision} then"
     );
-    Status::new(Code::AlreadyExists, text)
+    CallError::new(Code::AlreadyExists, text)
+        .with_effect(Effect::Applied)
+        .with_metadata(ERROR_NAME, "response-not-kept")
 }
 
 /// The status of a request without an outcome. `leader_changed`: while the request waited.
-pub fn failure(failure: RequestFailure, leader_changed: bool) -> Status {
-    declare(failure.into(), failure_status(failure, leader_changed))
+pub fn failure(failure: RequestFailure, leader_changed: bool) -> CallError {
+    failure_status(failure, leader_changed)
+        .caused_by(RefusalCause::from(failure))
+        .with_effect(failure.into())
 }
 
-fn failure_status(failure: RequestFailure, leader_changed: bool) -> Status {
+fn failure_status(failure: RequestFailure, leader_changed: bool) -> CallError {
     let (code, text) = match failure {
         RequestFailure::NoLeader | RequestFailure::TooFewReplicas => return no_leader(),
-        // `quorate-client` recognizes this text, and tries another member.
-        RequestFailure::NoMajority => (
-            Code::Unavailable,
-            "no leader: this member cannot reach a majority, so nothing was done; use another member, or try again",
-        ),
+        RequestFailure::NoMajority => {
+            let text = "no leader: this member cannot reach a majority, so nothing was done; use another member, or try again";
+            return status(Code::Unavailable, text).with_metadata(ERROR_NAME, "no-majority");
+        }
         RequestFailure::TimedOut | RequestFailure::NotApplied if leader_changed => {
             (Code::Unavailable, "request timed out, possibly due to previous leader failure")
         }
@@ -160,15 +176,8 @@ fn failure_status(failure: RequestFailure, leader_changed: bool) -> Status {
     status(code, text)
 }
 
-/// Whether a call was refused because of who its client is.
-pub(crate) fn is_denial(status: &Status) -> bool {
-    matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
-        || status.code() == Code::InvalidArgument
-            && status.message() == refusal(Refusal::UserNameEmpty).message()
-}
-
 /// The status of a failed read.
-pub fn read(error: &ReadError) -> Status {
+pub fn read(error: &ReadError) -> CallError {
     match error {
         ReadError::Refused(refused) => refusal(*refused),
         ReadError::Tables(source) => tables(source),
@@ -176,15 +185,13 @@ pub fn read(error: &ReadError) -> Status {
 }
 
 /// This node cannot read its data; another node may be able to.
-pub(crate) fn tables(source: &impl std::fmt::Display) -> Status {
-    declare(
-        RefusalCause::Internal,
-        status(Code::Unavailable, &format!("this member cannot read its data: {source}")),
-    )
+pub(crate) fn tables(source: &impl std::fmt::Display) -> CallError {
+    status(Code::Unavailable, &format!("this member cannot read its data: {source}"))
+        .caused_by(RefusalCause::Internal)
 }
 
 /// With the free disk space, one delete may remove values of at most `limit_len_bytes`.
-pub(crate) fn delete_too_large(limit_len_bytes: u64) -> Status {
+pub(crate) fn delete_too_large(limit_len_bytes: u64) -> CallError {
     let text = format!(
         "a delete first needs as much disk space as the deleted values, and too little is free: delete at most {} KiB \
          at once, then compact",
@@ -194,7 +201,7 @@ pub(crate) fn delete_too_large(limit_len_bytes: u64) -> Status {
 }
 
 /// The request needs more memory than this node gives to one request.
-pub(crate) fn needs_too_much_memory(limit_len_bytes: u64) -> Status {
+pub(crate) fn needs_too_much_memory(limit_len_bytes: u64) -> CallError {
     let text = format!(
         "the request needs more than the {} MiB of memory that this member allows, and nothing was changed: read in \
          pages (with a limit), or delete fewer keys at once",
@@ -203,7 +210,7 @@ pub(crate) fn needs_too_much_memory(limit_len_bytes: u64) -> Status {
     status(Code::InvalidArgument, &text)
 }
 
-pub(crate) fn defragment_failed(source: &TableError) -> Status {
+pub(crate) fn defragment_failed(source: &TableError) -> CallError {
     let text = "the disk has no space to defragment, and nothing is lost: free a few megabytes, then try again";
     if matches!(source, TableError::Full) {
         status(Code::ResourceExhausted, text)
@@ -213,72 +220,71 @@ pub(crate) fn defragment_failed(source: &TableError) -> Status {
 }
 
 /// No leader is known, and the client does not want to wait.
-pub(crate) fn no_leader() -> Status {
+pub(crate) fn no_leader() -> CallError {
     status(Code::Unavailable, "no leader")
 }
 
 /// The node or its front end is shutting down.
-pub fn stopped() -> Status {
+pub fn stopped() -> CallError {
     status(Code::Unavailable, "server stopped")
 }
 
 /// A queue is full.
-pub fn overloaded() -> Status {
+pub fn overloaded() -> CallError {
     status(Code::ResourceExhausted, "too many requests")
 }
 
 /// The client's own deadline has passed.
-pub fn deadline_exceeded() -> Status {
-    Status::deadline_exceeded("context deadline exceeded")
+pub fn deadline_exceeded() -> CallError {
+    CallError::deadline_exceeded("context deadline exceeded")
 }
 
 /// The client's version is not text.
-pub(crate) fn invalid_api_version() -> Status {
+pub(crate) fn invalid_api_version() -> CallError {
     status(Code::InvalidArgument, "invalid client api version")
 }
 
 /// A comparison has an unknown target or result. etcd has no text for it, because it treats the
 /// comparison as true.
-pub(crate) fn invalid_compare() -> Status {
+pub(crate) fn invalid_compare() -> CallError {
     status(Code::InvalidArgument, "invalid compare option")
 }
 
-pub(crate) fn not_leader() -> Status {
+pub(crate) fn not_leader() -> CallError {
     status(Code::FailedPrecondition, "not leader")
 }
 
 /// The new leader is not a voting member.
-pub(crate) fn bad_transferee() -> Status {
+pub(crate) fn bad_transferee() -> CallError {
     status(Code::FailedPrecondition, "bad leader transferee")
 }
 
 /// The peer URLs of a member are invalid.
-pub(crate) fn bad_member_urls() -> Status {
+pub(crate) fn bad_member_urls() -> CallError {
     status(Code::InvalidArgument, "given member URLs are invalid")
 }
 
 /// Without this member, too few would be left for a quorum.
-pub(crate) fn not_enough_started() -> Status {
-    let mut refusal = status(
+pub(crate) fn not_enough_started() -> CallError {
+    let refusal = status(
         Code::FailedPrecondition,
         "re-configuration failed due to not enough started members",
     );
     // The text must stay that of etcd, so the advice is in a header.
     let advice = "too few of the remaining members are connected to form a majority, so writes would stop. Restart a \
                   member first, or add a new one";
-    refusal.metadata_mut().insert("quorate-advice", MetadataValue::from_static(advice));
-    refusal
+    refusal.with_metadata("quorate-advice", advice)
 }
 
 /// The login does not match the users that this node has, but they may be out of date.
-pub(crate) fn auth_failed_without_majority() -> Status {
+pub(crate) fn auth_failed_without_majority() -> CallError {
     let text = "authentication failed: this node reaches no majority, and the name or the password does not match the \
                 users that it knows";
     status(Code::Unavailable, text)
 }
 
 /// The data of a causal or eventual keyspace would be lost.
-pub(crate) fn last_replica() -> Status {
+pub(crate) fn last_replica() -> CallError {
     let text = "re-configuration failed: no other member has all data of the causal and eventual keyspaces yet; try again \
                 when new members have copied it. If all members with some of the data are lost for good, give it up with \
                 `quorate member remove --accept-lost-data`";
@@ -286,7 +292,7 @@ pub(crate) fn last_replica() -> Status {
 }
 
 /// A learner must catch up before it gets a vote.
-pub(crate) fn learner_not_ready() -> Status {
+pub(crate) fn learner_not_ready() -> CallError {
     status(
         Code::FailedPrecondition,
         "can only promote a learner member which is in sync with leader",
@@ -294,64 +300,64 @@ pub(crate) fn learner_not_ready() -> Status {
 }
 
 /// A member without a peer address cannot have other members.
-pub(crate) fn no_peer_address() -> Status {
+pub(crate) fn no_peer_address() -> CallError {
     status(
         Code::FailedPrecondition,
         "a member of this cluster has no peer address: start it with one (--listen-peer, and --cluster NAME=HOST:PORT), and set it with MemberUpdate",
     )
 }
 
-pub(crate) fn wrong_downgrade_version() -> Status {
+pub(crate) fn wrong_downgrade_version() -> CallError {
     status(Code::InvalidArgument, "wrong downgrade target version format")
 }
 
-pub(crate) fn invalid_downgrade_version() -> Status {
+pub(crate) fn invalid_downgrade_version() -> CallError {
     status(Code::InvalidArgument, "invalid downgrade target version")
 }
 
-pub(crate) fn no_inflight_downgrade() -> Status {
+pub(crate) fn no_inflight_downgrade() -> CallError {
     status(Code::FailedPrecondition, "no inflight downgrade job")
 }
 
-pub(crate) fn auth_not_enabled() -> Status {
+pub(crate) fn auth_not_enabled() -> CallError {
     status(Code::FailedPrecondition, "authentication is not enabled")
 }
 
 /// Unknown user, wrong password, or a user without a password.
-pub(crate) fn auth_failed() -> Status {
+pub(crate) fn auth_failed() -> CallError {
     status(Code::InvalidArgument, "authentication failed, invalid user ID or password")
 }
 
 /// The request has no permission to grant.
-pub(crate) fn permission_not_given() -> Status {
+pub(crate) fn permission_not_given() -> CallError {
     status(Code::InvalidArgument, "permission not given")
 }
 
 /// The client has not read its watch for a long time. With this code, it knows that it can continue
 /// from what it has seen.
-pub(crate) fn watch_not_read() -> Status {
+pub(crate) fn watch_not_read() -> CallError {
     status(Code::Unavailable, "the client did not read its watch in time")
 }
 
 /// The token is forged, expired or invalidated. Clients log in again.
-pub fn invalid_token() -> Status {
+pub fn invalid_token() -> CallError {
     status(Code::Unauthenticated, "invalid auth token")
 }
 
 /// The user of a stream was deleted, or has lost a permission that the stream needs.
-pub(crate) fn revoked() -> Status {
+pub(crate) fn revoked() -> CallError {
     status(Code::Unavailable, "a permission that this stream needs has ended")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{failure, read, refusal};
+    use super::{CallError, failure, read, refusal};
     use quorate_driver::RequestFailure;
     use quorate_kv::{ReadError, Refusal};
     use quorate_types::Revision;
-    use tonic::{Code, Status};
+    use tonic::Code;
 
-    fn check(status: &Status, code: Code, text: &str) {
+    fn check(status: &CallError, code: Code, text: &str) {
         assert_eq!((status.code(), status.message()), (code, text));
     }
 

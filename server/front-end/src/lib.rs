@@ -17,10 +17,12 @@
 
 mod access;
 pub mod budget;
+mod call_error;
 pub mod client;
 pub mod connections;
 pub mod error;
 pub mod etcd;
+mod failure;
 mod flag;
 pub mod grpc;
 pub mod initial_root;
@@ -28,6 +30,7 @@ pub mod limits;
 mod metadata;
 mod observe;
 pub mod options;
+mod outcome;
 pub mod page;
 mod passwords;
 mod pipe;

@@ -15,6 +15,7 @@
 
 use crate::access::{Identity, Principal, Proof};
 use crate::budget::{Budget, Permit};
+use crate::call_error::CallError;
 use crate::client::{ClientId, Origin};
 use crate::error;
 use quorate_kv::Auth;
@@ -27,7 +28,6 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 use std::time::{Duration, Instant};
-use tonic::Status;
 
 /// How long a password may wait for its turn, if its request has no deadline.
 pub(crate) const PASSWORD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -110,9 +110,9 @@ impl Passwords {
         password: String,
         address: IpAddr,
         timeout: Duration,
-    ) -> Result<Bytes, Status> {
+    ) -> Result<Bytes, CallError> {
         if password.len() > PASSWORD_LEN_MAX_BYTES {
-            return Err(Status::invalid_argument(format!(
+            return Err(CallError::invalid_argument(format!(
                 "etcdserver: a password must not be longer than {PASSWORD_LEN_MAX_BYTES} bytes"
             )));
         }
@@ -122,7 +122,7 @@ impl Passwords {
         let copy = password.clone();
         let hashed = work(turn, move || bcrypt::hash(copy.as_bytes(), cost)).await?;
         let hashed = hashed.map_err(|failure| {
-            Status::internal(format!("the password cannot be hashed: {failure}"))
+            CallError::internal(format!("the password cannot be hashed: {failure}"))
         })?;
         self.cache.remember(self.cache.digest(address, &password, hashed.as_bytes()), true);
         Ok(hashed.into())
@@ -139,7 +139,7 @@ impl Passwords {
         password: String,
         hash: Option<Bytes>,
         timeout: Duration,
-    ) -> Result<bool, Status> {
+    ) -> Result<bool, CallError> {
         let is_first = claim.attempts.fetch_add(1, Ordering::Relaxed) == 0;
         if password.len() > PASSWORD_LEN_MAX_BYTES {
             return Ok(false);
@@ -171,7 +171,7 @@ impl Passwords {
         digest: Digest,
         password: String,
         hash: Option<Bytes>,
-    ) -> Result<bool, Status> {
+    ) -> Result<bool, CallError> {
         let queue = self.queue(client.number);
         let _first = queue.lock().await;
         if let Some(is_right) = self.cache.recall(&digest) {
@@ -285,12 +285,12 @@ fn verify(password: &str, hash: Option<&[u8]>, cost: u32) -> bool {
 async fn work<T: Send + 'static>(
     turn: Permit,
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Status> {
+) -> Result<T, CallError> {
     let done = tokio::task::spawn_blocking(move || {
         let _turn = turn;
         work()
     });
-    done.await.map_err(|_| Status::internal("hashing the password failed on this member"))
+    done.await.map_err(|_| CallError::internal("hashing the password failed on this member"))
 }
 
 /// Whether this looks like the result of [`Passwords::hash`].
@@ -309,7 +309,7 @@ impl Principal {
         claim: Claim<'_>,
         password: String,
         timeout: Duration,
-    ) -> Result<Principal, Status> {
+    ) -> Result<Principal, CallError> {
         let Claim { user: name, address, .. } = claim;
         let user = auth.user(name);
         let hash =

@@ -5,7 +5,7 @@ use crate::budget::{Budget, Inbox, Outbox, Requests};
 use crate::client::{Client, ClientId, Clients, Origin};
 use crate::connections::Connection;
 use crate::flag::Flag;
-use crate::grpc::Status;
+use crate::grpc::CallError;
 use crate::limits::NodeLimits;
 use crate::observe::counters::{Counters, Method};
 use crate::observe::leadership::Leadership;
@@ -206,9 +206,9 @@ impl Server {
     }
 
     /// The connection belongs to this user from now on. Returns the id of its account.
-    pub(crate) fn assign(&self, user: &str) -> Result<Option<u64>, Status> {
+    pub(crate) fn assign(&self, user: &str) -> Result<Option<u64>, CallError> {
         if !self.connection.assign(Owner::User(user)) {
-            return Err(Status::resource_exhausted(
+            return Err(CallError::resource_exhausted(
                 "this user has its share of the connections of this node: close some",
             ));
         }

@@ -6,7 +6,7 @@ use quorate_driver::{Freshness, Keyspace, RequestOptions, ShardHandle};
 use quorate_front_end::error;
 use quorate_front_end::etcd::alarm;
 use quorate_front_end::gate::Caller;
-use quorate_front_end::grpc::Status;
+use quorate_front_end::grpc::CallError;
 use quorate_front_end::page::Page;
 use quorate_front_end::server::{Served, Server};
 use quorate_health::{Kind, Severity};
@@ -44,12 +44,12 @@ impl Check {
         }
     }
 
-    async fn run(self, server: &Arc<Server>) -> Result<(), Status> {
+    async fn run(self, server: &Arc<Server>) -> Result<(), CallError> {
         // What stops another keyspace on all nodes must not empty a load balancer.
         let default = &server.default_keyspace().keyspace;
         match self {
             Check::DataCorruption if default.local_view().has_alarm(AlarmKind::Corrupt) => {
-                Err(Status::data_loss("alarm activated: CORRUPT"))
+                Err(CallError::data_loss("alarm activated: CORRUPT"))
             }
             Check::DataCorruption | Check::SerializableRead => read(server, Freshness::Local).await,
             Check::LinearizableRead => {
@@ -58,7 +58,7 @@ impl Check {
             }
             Check::CaughtUp => caught_up(server).await,
             Check::NonLearner if server.handle.is_learner() => {
-                Err(Status::failed_precondition("etcdserver: rpc not supported for learner"))
+                Err(CallError::failed_precondition("etcdserver: rpc not supported for learner"))
             }
             Check::NonLearner => Ok(()),
         }
@@ -66,7 +66,7 @@ impl Check {
 }
 
 /// Fails from the start of the node until it has once had the data of all its shards.
-async fn caught_up(server: &Arc<Server>) -> Result<(), Status> {
+async fn caught_up(server: &Arc<Server>) -> Result<(), CallError> {
     let has_caught_up = &server.options.monitor.has_caught_up;
     if has_caught_up.load(Ordering::Relaxed) {
         return Ok(());
@@ -74,7 +74,7 @@ async fn caught_up(server: &Arc<Server>) -> Result<(), Status> {
     let collected = crate::monitor::collect_within(server, CATCHING_UP_INTERVAL).await;
     let lagging = quorate_health::lagging_shards(&collected.own, &collected.others);
     if lagging > 0 {
-        return Err(Status::unavailable(format!(
+        return Err(CallError::unavailable(format!(
             "{lagging} of its shards may lack data that other nodes have"
         )));
     }
@@ -107,7 +107,7 @@ fn alarm(server: &Server, query: &Query) -> Option<String> {
 /// Reads from every keyspace. A replica that differs from its leader rejects even a local read.
 ///
 /// A keyspace that never had a leader is skipped, because it was just created.
-async fn read(server: &Server, freshness: Freshness) -> Result<(), Status> {
+async fn read(server: &Server, freshness: Freshness) -> Result<(), CallError> {
     let is_default = |served: &Arc<Served>| Arc::ptr_eq(served, server.default_keyspace());
     let counts = |served: &Arc<Served>| is_default(served) || served.has_begun();
     for served in server.keyspaces().values().filter(|served| counts(served)) {

@@ -8,20 +8,19 @@
 //! effect.
 
 use crate::connected::ClientInfo;
+use crate::reply_code::ReplyCode;
 use crate::store::Store;
 use quorate_resp::Reply;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-
-/// The codes of the errors that another node may not have.
-const CODES: [&[u8]; 4] = [b"CLUSTERDOWN ", b"MISCONF ", b"TRYAGAIN ", b"UNKNOWN "];
 
 /// A connection that could still read is kept, unless it gets nothing but this many errors.
 pub(crate) const ERRORS_IN_A_ROW_MAX: u32 = 8;
 
 /// Whether the cause of this reply can be that the node is cut off.
 pub(crate) fn may_explain(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(text) if CODES.iter().any(|code| text.starts_with(code)))
+    use ReplyCode::{ClusterDown, Misconfigured, TryAgain, Unknown};
+    matches!(ReplyCode::of(reply), Some(ClusterDown | Misconfigured | TryAgain | Unknown))
 }
 
 /// Whether a connection gets nothing from a node that is cut off. Others can still read.

@@ -305,9 +305,9 @@ pub trait Session: Send + 'static {
     /// The error reply, if the token is invalid.
     fn resume(&mut self, token: &[u8]) -> Result<(), Reply>;
 
-    /// Begins a request without a blocking command, and leaves it unchanged. Returns its response
-    /// and its duration, if it needs no wait. Otherwise, it may have been executed, and must be the
-    /// next one for [`Session::execute`].
+    /// Begins a request without a blocking command. Returns its response and its duration, if it
+    /// needs no wait. Otherwise, it may have been executed, and must be the next one for
+    /// [`Session::execute`]. The request keeps its commands, which may get restrictions.
     fn begin(
         &mut self,
         _now: std::time::Instant,

@@ -21,7 +21,7 @@ use quorate_idempotency::{Problem, fingerprint, optional_key_of};
 use quorate_kv::{KeyRange, Need};
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_redis_data::Command;
-use quorate_redis_server::Session;
+use quorate_redis_server::{ReplyCode, Session};
 use quorate_resp::{Reply, double_text};
 use quorate_types::Bytes;
 use ring::digest::{Context, SHA256};
@@ -305,7 +305,7 @@ impl Runner {
 fn is_refusal(reply: &Reply) -> bool {
     use ErrorCode::{OutOfSpace, PermissionDenied, QuotaExceeded, Unavailable};
     let Reply::Error(text) = reply else { return false };
-    text.starts_with(b"EXECABORT")
+    ReplyCode::parse(text) == Some(ReplyCode::ExecAbort)
         || [PermissionDenied, QuotaExceeded, Unavailable, OutOfSpace].contains(&code_of(text))
 }
 

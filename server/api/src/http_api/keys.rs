@@ -46,7 +46,10 @@ pub(super) async fn respond(
         Err(CommandFailure::Failed(failure)) => {
             return Err(Page(json_error(ErrorCode::Unavailable, &failure.to_string())));
         }
-        Err(refusal) => return Err(Page(failed(refusal.to_string().as_bytes()))),
+        // The session has not recorded this denial, so the gate does.
+        Err(denial) => {
+            return Err(Page(json_error(ErrorCode::PermissionDenied, &denial.to_string())));
+        }
     }
     let declarations = server.handle.declarations();
     if session.is_tenant() && declarations.get(keyspace).is_none() {

@@ -15,9 +15,9 @@ mod siblings;
 pub use routes::api_sections;
 
 use crate::json_api;
-use http::{Method, Request, Response, StatusCode};
-use quorate_driver::{AuditEvent, AuditKind, audit_name, counted_if};
-use quorate_front_end::gate::{Arrival, Right, named_keyspace};
+use http::{Method, Request, Response};
+use quorate_driver::counted_if;
+use quorate_front_end::gate::{Arrival, RequestHead, Right};
 use quorate_front_end::grpc::Body;
 use quorate_front_end::http_request::{CAPACITY_TIMEOUT, PAGE_LEN_BYTES};
 use quorate_front_end::page::Page;
@@ -26,7 +26,6 @@ use quorate_front_end::server::Server;
 use quorate_front_end::unread_input::ClientBody;
 use quorate_http::{ErrorCode, Unrouted, json_error};
 use quorate_management::console;
-use quorate_node::RefusalCause;
 use quorate_types::Bytes;
 use std::sync::{Arc, LazyLock};
 use tower_service::Service;
@@ -115,19 +114,14 @@ async fn respond_within_budget(
             server.responses.take(client, PAGE_LEN_BYTES).await
         };
         let Ok(permit) = tokio::time::timeout(CAPACITY_TIMEOUT, permit).await else {
-            server.default_keyspace().keyspace.count_errors(
-                PAGE,
-                RefusalCause::Overloaded,
-                is_user.into(),
-                "too many requests",
-            );
+            arrival.record_overload(&RequestHead::of(&request, is_user.then_some(PAGE)));
             return whole(json_error(ErrorCode::Overloaded, "too many requests"), is_head);
         };
         permit
     };
     let service =
         services::PREFIXES.into_iter().find(|prefix| request.uri().path().starts_with(prefix));
-    let page = route(server, &arrival, service.or(Some(PAGE)).filter(|_| is_user), request).await;
+    let page = route(&arrival, service.or(Some(PAGE)).filter(|_| is_user), request).await;
     let (parts, body) = page.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.expect("pages are in memory");
     let mut page = Response::from_parts(parts, body);
@@ -150,45 +144,22 @@ async fn respond_within_budget(
 /// Runs the handler, and records its response. `command` is its name in metrics; the response to a
 /// stranger has none.
 async fn route(
-    server: &Server,
     arrival: &Arrival,
     command: Option<&'static str>,
     mut request: Request<RequestBody>,
 ) -> axum::response::Response {
-    let method = request.method().clone();
-    let uri = request.uri().clone();
-    let keyspace = named_keyspace(request.headers());
-    let is_blocking = uri.query().is_some_and(|query| query.contains("wait"));
-    let started = (!is_blocking).then(std::time::Instant::now);
+    let head = RequestHead::of(&request, command);
     request.extensions_mut().insert(arrival.clone());
     let Ok(mut page) = ROUTER.clone().call(request).await;
-    // A stranger gets the same response to all requests of an API.
+
+    // An anonymous client gets the same response to all requests of an API.
     if let Some(Unrouted(request)) = page.extensions_mut().remove()
         && let Err(Page(refusal)) = arrival.pass(&request, Right::User).await
     {
         page = refusal.map(Into::into);
     }
-    if let Some(command) = command {
-        arrival.count(
-            command,
-            &method,
-            uri.path(),
-            page.extensions().get().copied(),
-            started.map(|started| started.elapsed()),
-        );
-    }
-    if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&page.status())
-        && page.extensions().get::<quorate_front_end::audit::Recorded>().is_none()
-    {
-        let targets = vec![audit_name(uri.path().as_bytes())];
-        let outcome = page.status().to_string();
-        server.handle.audit().record(AuditKind::Refusal, || AuditEvent {
-            keyspace,
-            targets,
-            outcome,
-            ..arrival.audit_event(method.as_str())
-        });
-    }
+
+    arrival.record(&head, &page);
     page
 }
 

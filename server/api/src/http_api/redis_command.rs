@@ -9,7 +9,7 @@ use quorate_front_end::server::Server;
 use quorate_front_end::session::{self, Seen};
 use quorate_front_end::staleness;
 use quorate_http::{ErrorCode, JSON, Parameter, Response, Values, json_error, response};
-use quorate_redis_server::Session;
+use quorate_redis_server::{ReplyCode, Session};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::io;
@@ -138,17 +138,21 @@ pub(super) fn failed(text: &[u8]) -> Response {
 
 /// The code for the text of an error reply.
 pub(super) fn code_of(text: &[u8]) -> ErrorCode {
-    match text.split(|byte| *byte == b' ').next().unwrap_or_default() {
-        b"ERR" if text == quorate_redis_data::errors::NO_LEADERBOARD.as_bytes() => {
+    use ReplyCode as Redis;
+    let Some(code) = Redis::parse(text) else { return ErrorCode::CommandFailed };
+    match code {
+        Redis::Generic if text == quorate_redis_data::errors::NO_LEADERBOARD.as_bytes() => {
             ErrorCode::LeaderboardNotFound
         }
-        b"SESSIONLOST" => ErrorCode::SessionLost,
-        b"WRONGTYPE" => ErrorCode::WrongType,
-        b"NOPERM" => ErrorCode::PermissionDenied,
-        b"CLUSTERDOWN" | b"LOADING" | b"TRYAGAIN" | b"MISCONF" => ErrorCode::Unavailable,
-        b"UNKNOWN" => ErrorCode::OutcomeUnknown,
-        b"QUOTA" => ErrorCode::QuotaExceeded,
-        b"OOM" => ErrorCode::OutOfSpace,
+        Redis::SessionLost => ErrorCode::SessionLost,
+        Redis::WrongType => ErrorCode::WrongType,
+        Redis::NoPermission => ErrorCode::PermissionDenied,
+        Redis::ClusterDown | Redis::Loading | Redis::TryAgain | Redis::Misconfigured => {
+            ErrorCode::Unavailable
+        }
+        Redis::Unknown => ErrorCode::OutcomeUnknown,
+        Redis::Quota => ErrorCode::QuotaExceeded,
+        Redis::OutOfMemory => ErrorCode::OutOfSpace,
         _ => ErrorCode::CommandFailed,
     }
 }

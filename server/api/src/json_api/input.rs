@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use http_body::{Body, Frame, SizeHint};
 use prost_reflect::MessageDescriptor;
 use quorate_front_end::budget::SHORT_LEN_BYTES;
-use quorate_front_end::grpc::{Code, Status};
+use quorate_front_end::grpc::{CallError, Code};
 use quorate_front_end::request_body::RequestBody;
 use quorate_types::Bytes;
 use std::pin::Pin;
@@ -28,7 +28,7 @@ const OBJECTS_MAX: usize = 1 << 15;
 static CONVERSIONS: Semaphore = Semaphore::const_new(2);
 
 /// A conversion on another thread.
-type Converting = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send + Sync>>;
+type Converting = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send + Sync>>;
 
 /// The source of the text.
 pub(super) enum Chunks {
@@ -39,7 +39,7 @@ pub(super) enum Chunks {
 }
 
 impl Chunks {
-    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, CallError>>> {
         let body = match self {
             Chunks::Connection(body) => body,
             Chunks::Messages(messages) => {
@@ -52,7 +52,7 @@ impl Chunks {
                 None => None,
                 Some(Ok(Ok(data))) => Some(Ok(data)),
                 Some(Ok(Err(_))) => continue,
-                Some(Err(_)) => Some(Err(Status::cancelled("context canceled"))),
+                Some(Err(_)) => Some(Err(CallError::cancelled("context canceled"))),
             });
         }
     }
@@ -127,12 +127,12 @@ impl Input {
     }
 
     /// Adds text, unless the message is too long.
-    fn take(&mut self, chunk: &[u8]) -> Result<(), Status> {
+    fn take(&mut self, chunk: &[u8]) -> Result<(), CallError> {
         let len_bytes = self.text.len() + chunk.len();
         let limit = self.limit_len_bytes;
         if len_bytes > limit {
             let text = format!("the request is too large ({len_bytes} bytes of JSON vs. {limit})");
-            return Err(Status::new(Code::ResourceExhausted, text));
+            return Err(CallError::new(Code::ResourceExhausted, text));
         }
         self.text.extend_from_slice(chunk);
         self.discard_blank();
@@ -140,7 +140,10 @@ impl Input {
     }
 
     /// The next message as a frame, or an empty frame.
-    fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+    fn poll_message(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, CallError>>> {
         if let Some(converting) = &mut self.converting {
             let converted = ready!(converting.as_mut().poll(context));
             self.converting = None;
@@ -166,7 +169,7 @@ impl Input {
                 let deadline =
                     self.deadline.get_or_insert_with(|| Box::pin(sleep(MESSAGE_TIMEOUT)));
                 ready!(deadline.as_mut().poll(context));
-                let late = Status::deadline_exceeded("the request did not arrive in time");
+                let late = CallError::deadline_exceeded("the request did not arrive in time");
                 return Poll::Ready(Some(Err(late)));
             }
         };
@@ -181,7 +184,7 @@ impl Input {
     }
 }
 
-async fn convert_long(kind: MessageDescriptor, text: BytesMut) -> Result<Bytes, Status> {
+async fn convert_long(kind: MessageDescriptor, text: BytesMut) -> Result<Bytes, CallError> {
     let turn = CONVERSIONS.acquire().await;
     let converting = spawn_blocking(move || {
         let _turn = turn;
@@ -190,21 +193,21 @@ async fn convert_long(kind: MessageDescriptor, text: BytesMut) -> Result<Bytes, 
         if objects > OBJECTS_MAX {
             let text =
                 format!("the request is too large ({objects} objects of JSON vs. {OBJECTS_MAX})");
-            return Err(Status::new(Code::ResourceExhausted, text));
+            return Err(CallError::new(Code::ResourceExhausted, text));
         }
         json::read(&kind, &text)
     });
-    converting.await.map_err(|_| Status::internal("the request cannot be converted"))?
+    converting.await.map_err(|_| CallError::internal("the request cannot be converted"))?
 }
 
 impl Body for Input {
     type Data = Bytes;
-    type Error = Status;
+    type Error = CallError;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
         self.get_mut().poll_message(context).map_ok(Frame::data)
     }
 

@@ -4,7 +4,7 @@ use super::output::{self, Length, Text};
 use http::HeaderValue;
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor};
 use quorate_front_end::budget::UNKNOWN_LEN_BYTES;
-use quorate_front_end::grpc::{PREFIX_LEN_BYTES, Status, encode};
+use quorate_front_end::grpc::{CallError, PREFIX_LEN_BYTES, Status, encode};
 use quorate_front_end::server::Server;
 use quorate_types::Bytes;
 use std::io;
@@ -17,13 +17,13 @@ pub(super) const CONVERTED_AT_ONCE_LEN_BYTES: usize = 16 << 10;
 
 /// The first message in `text` as a frame. Empty text is an empty message. As in etcd, any text
 /// after the message is ignored.
-pub(super) fn read(kind: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {
+pub(super) fn read(kind: &MessageDescriptor, text: &[u8]) -> Result<Bytes, CallError> {
     if text.iter().all(u8::is_ascii_whitespace) {
         return encode(&DynamicMessage::new(kind.clone()));
     }
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     let message = DynamicMessage::deserialize_with_options(kind.clone(), &mut deserializer, &READ);
-    encode(&message.map_err(|error| Status::invalid_argument(error.to_string()))?)
+    encode(&message.map_err(|error| CallError::invalid_argument(error.to_string()))?)
 }
 
 /// Converts the messages in `frames`, each between `open` and `close`. The text is charged before

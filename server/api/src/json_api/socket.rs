@@ -53,7 +53,7 @@ pub(super) fn open(
     };
     let Some(charge) = server.connection.holder.try_charge(QUEUE_LEN * MESSAGE_LEN_MAX_BYTES)
     else {
-        return refuse(&error::overloaded());
+        return refuse(&error::overloaded().into());
     };
     let headers = headers.clone();
     let upgrading = hyper::upgrade::on(&mut request);

@@ -5,13 +5,13 @@
 //! client must log in again) and `exp`.
 
 use super::jwt_crypto;
+use crate::call_error::CallError;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
-use tonic::Status;
 
 /// Keys and expiry of JWTs.
 #[derive(Clone)]
@@ -62,15 +62,15 @@ impl JwtTokens {
         username: &str,
         revision: u64,
         now_s: u64,
-    ) -> Result<String, Status> {
-        let signing =
-            self.keys.signing.as_ref().ok_or_else(|| {
-                Status::unknown("auth: token signing attempted with verify-only key")
-            })?;
+    ) -> Result<String, CallError> {
+        let signing = self.keys.signing.as_ref().ok_or_else(|| {
+            CallError::unknown("auth: token signing attempted with verify-only key")
+        })?;
         let exp = now_s.saturating_add(self.keys.ttl.as_secs());
         let claims = Claims { username: username.to_owned(), revision, exp };
-        jsonwebtoken::encode(&Header::new(self.keys.algorithm), &claims, signing)
-            .map_err(|failure| Status::internal(format!("the token cannot be signed: {failure}")))
+        jsonwebtoken::encode(&Header::new(self.keys.algorithm), &claims, signing).map_err(
+            |failure| CallError::internal(format!("the token cannot be signed: {failure}")),
+        )
     }
 
     pub(super) fn check(&self, token: &str) -> Option<Claims> {

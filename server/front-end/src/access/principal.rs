@@ -3,12 +3,13 @@
 //! **Invariant:** a principal contains no rights. Each check uses the users and roles of its own
 //! moment.
 
+use crate::call_error::CallError;
 use crate::error;
+use crate::failure::Cause;
 use quorate_driver::{AuditEvent, Keyspace, Requester, audit_name};
 use quorate_kv::{Auth, By, Need, Scope, User, View};
 use quorate_tls::ClientAddress;
 use std::net::IpAddr;
-use tonic::Status;
 
 /// A client whose credentials were checked. Only this crate creates one.
 #[derive(Clone, Debug)]
@@ -74,6 +75,14 @@ impl Principal {
         self.identity().map(|identity| identity.name.as_str())
     }
 
+    /// The same, but also after a wrong password for a user that exists.
+    pub(crate) fn claimed_name(&self) -> Option<&str> {
+        match &self.proof {
+            Proof::WrongPassword(user) => user.as_deref(),
+            _ => self.name(),
+        }
+    }
+
     /// This client in the lists of slow and busy ones.
     pub(crate) fn requester(
         &self,
@@ -130,11 +139,12 @@ impl Principal {
         view: &View,
         scope: Scope<'_>,
         needs: &[Need<'_>],
-    ) -> Result<(), Status> {
+    ) -> Result<(), CallError> {
         match &self.proof {
             _ if !auth.is_enabled() => return Ok(()),
             Proof::WrongPassword(_) => {
-                return Err(Status::unauthenticated("the user name or the password is wrong"));
+                let error = CallError::unauthenticated("the user name or the password is wrong");
+                return Err(error.caused_by(Cause::LoginFailed));
             }
             Proof::None => {}
             Proof::Password(identity) | Proof::Signature(identity) if identity.is_current(auth) => {
@@ -148,13 +158,8 @@ impl Principal {
     /// What the audit log says about a request of this client, without targets and outcome.
     #[must_use]
     pub fn audit_event(&self, action: &str) -> AuditEvent {
-        let user = if let Proof::WrongPassword(user) = &self.proof {
-            user.as_deref()
-        } else {
-            self.name()
-        };
         AuditEvent {
-            user: user.map(str::to_owned),
+            user: self.claimed_name().map(str::to_owned),
             is_unproven: self.name().is_none(),
             from: self.address.to_canonical().to_string(),
             action: audit_name(action.as_bytes()),

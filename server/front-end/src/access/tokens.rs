@@ -4,9 +4,9 @@ use super::Identity;
 use super::jwt::JwtTokens;
 use super::options::{AuthOptions, TokenKind};
 use super::simple::{SimpleTokens, TokenContent};
+use crate::call_error::CallError;
 use quorate_kv::Auth;
 use std::time::{SystemTime, UNIX_EPOCH};
-use tonic::Status;
 
 /// Issues and verifies tokens.
 pub struct Tokens {
@@ -28,7 +28,12 @@ impl Tokens {
     ///
     /// # Errors
     /// If this member has no key to sign with.
-    pub(crate) fn issue(&self, auth: &Auth, name: &str, now: SystemTime) -> Result<String, Status> {
+    pub(crate) fn issue(
+        &self,
+        auth: &Auth,
+        name: &str,
+        now: SystemTime,
+    ) -> Result<String, CallError> {
         match &self.jwt {
             None => Ok(simple_token(&self.simple, auth, name, now, true)),
             Some(jwt) => jwt.issue(name, auth.revision(), unix_ms(now) / 1000),

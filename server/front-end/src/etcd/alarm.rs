@@ -1,6 +1,6 @@
 //! Alarms.
 
-use crate::grpc::{Reply, Status};
+use crate::grpc::{CallError, Reply};
 use crate::requests::call::Rpc;
 use quorate_kv::{Alarm, AlarmCommand, AlarmKind, Command, Need, Outcome, RaisedBy, View};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -9,10 +9,10 @@ use quorate_types::NodeId;
 
 /// Lists, raises or clears alarms of the selected keyspace. Without a type, all are listed, and
 /// nothing is changed.
-pub(super) async fn alarm(call: Rpc, request: pb::AlarmRequest) -> Result<Reply, Status> {
+pub(super) async fn alarm(call: Rpc, request: pb::AlarmRequest) -> Result<Reply, CallError> {
     let kind = kind_of(request.alarm)?;
     let action = AlarmAction::try_from(request.action).map_err(|_| {
-        Status::invalid_argument("the alarm action must be GET, ACTIVATE or DEACTIVATE")
+        CallError::invalid_argument("the alarm action must be GET, ACTIVATE or DEACTIVATE")
     })?;
     let named = kind.map(|kind| Alarm { kind, member: NodeId(request.member_id) });
     let command = match (action, named) {
@@ -37,17 +37,17 @@ pub(super) async fn alarm(call: Rpc, request: pb::AlarmRequest) -> Result<Reply,
     reply(&call, &call.served.keyspace.local_view(), alarms.into_iter())
 }
 
-fn reply(call: &Rpc, view: &View, alarms: impl Iterator<Item = Alarm>) -> Result<Reply, Status> {
+fn reply(call: &Rpc, view: &View, alarms: impl Iterator<Item = Alarm>) -> Result<Reply, CallError> {
     let header = Some(call.header(view.revision()));
     Reply::new(&pb::AlarmResponse { header, alarms: alarms.map(member).collect() })
 }
 
-fn kind_of(number: i32) -> Result<Option<AlarmKind>, Status> {
+fn kind_of(number: i32) -> Result<Option<AlarmKind>, CallError> {
     match AlarmType::try_from(number) {
         Ok(AlarmType::None) => Ok(None),
         Ok(AlarmType::Nospace) => Ok(Some(AlarmKind::NoSpace)),
         Ok(AlarmType::Corrupt) => Ok(Some(AlarmKind::Corrupt)),
-        Err(_) => Err(Status::invalid_argument("the alarm must be NONE, NOSPACE or CORRUPT")),
+        Err(_) => Err(CallError::invalid_argument("the alarm must be NONE, NOSPACE or CORRUPT")),
     }
 }
 

@@ -10,9 +10,10 @@
 
 use crate::access::Principal;
 use crate::error;
-use crate::grpc::{Reply, Status};
+use crate::failure::{Cause, Effect};
+use crate::grpc::{CallError, Reply};
 use crate::requests::call::{Rpc, WriteOutcome};
-use quorate_driver::{AuditEvent, AuditKind, Keyspace};
+use quorate_driver::Keyspace;
 use quorate_kv::{AuthCommand, Command, Envelope, View};
 use quorate_node::declaration::ChangeRefusal;
 use quorate_proto::etcdserverpb as pb;
@@ -26,38 +27,38 @@ const SECRET_LEN_BYTES: usize = 32;
 const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Changes users or roles.
-pub(super) async fn change(call: &Rpc, change: AuthCommand) -> Result<WriteOutcome, Status> {
+pub(super) async fn change(call: &Rpc, change: AuthCommand) -> Result<WriteOutcome, CallError> {
     call.execute(Command::Auth(change)).await
 }
 
 /// A keyspace that a home or a permission names. It must exist, so that a typing error is noticed.
-pub(super) async fn keyspace(call: &Rpc, name: &str) -> Result<Keyspace, Status> {
+pub(super) async fn keyspace(call: &Rpc, name: &str) -> Result<Keyspace, CallError> {
     let found =
         call.server.handle.find_keyspace(name).await.map_err(|failure| call.failed(failure))?;
     found.ok_or_else(|| {
-        Status::not_found(ChangeRefusal::NotFound { name: name.to_owned() }.to_string())
+        CallError::not_found(ChangeRefusal::NotFound { name: name.to_owned() }.to_string())
     })
 }
 
 /// The newest users and roles.
-pub(super) async fn rules(call: &Rpc) -> Result<Arc<View>, Status> {
+pub(super) async fn rules(call: &Rpc) -> Result<Arc<View>, CallError> {
     call.newest_view().await
 }
 
-pub(super) async fn enable(call: Rpc, _: pb::AuthEnableRequest) -> Result<Reply, Status> {
+pub(super) async fn enable(call: Rpc, _: pb::AuthEnableRequest) -> Result<Reply, CallError> {
     let done = change(&call, AuthCommand::Enable { secret: draw_secret()? }).await?;
     Reply::new(&pb::AuthEnableResponse { header: Some(call.header(done.revision)) })
 }
 
-pub(crate) fn draw_secret() -> Result<Bytes, Status> {
+pub(crate) fn draw_secret() -> Result<Bytes, CallError> {
     let mut secret = vec![0; SECRET_LEN_BYTES];
     getrandom::fill(&mut secret)
-        .map_err(|_| Status::internal("the operating system provides no random numbers"))?;
+        .map_err(|_| CallError::internal("the operating system provides no random numbers"))?;
     Ok(Bytes::from(secret))
 }
 
 /// The rules with a secret for signing. Rules from a backup have none until the first login.
-async fn rules_with_secret(call: &Rpc) -> Result<Arc<View>, Status> {
+async fn rules_with_secret(call: &Rpc) -> Result<Arc<View>, CallError> {
     let view = rules(call).await?;
     if !view.auth().is_enabled() || !view.auth().secret().is_empty() {
         return Ok(view);
@@ -69,7 +70,7 @@ async fn rules_with_secret(call: &Rpc) -> Result<Arc<View>, Status> {
 }
 
 /// The rules for a login, and whether a majority has confirmed that they are the newest.
-async fn rules_for_login(call: &Rpc) -> Result<(Arc<View>, bool), Status> {
+async fn rules_for_login(call: &Rpc) -> Result<(Arc<View>, bool), CallError> {
     let local = || {
         let view = call.served.keyspace.local_view();
         (view.auth().is_enabled() && !view.auth().secret().is_empty()).then_some((view, false))
@@ -88,12 +89,12 @@ async fn rules_for_login(call: &Rpc) -> Result<(Arc<View>, bool), Status> {
     }
 }
 
-pub(super) async fn disable(call: Rpc, _: pb::AuthDisableRequest) -> Result<Reply, Status> {
+pub(super) async fn disable(call: Rpc, _: pb::AuthDisableRequest) -> Result<Reply, CallError> {
     let done = change(&call, AuthCommand::Disable).await?;
     Reply::new(&pb::AuthDisableResponse { header: Some(call.header(done.revision)) })
 }
 
-pub(super) async fn status(call: Rpc, _: pb::AuthStatusRequest) -> Result<Reply, Status> {
+pub(super) async fn status(call: Rpc, _: pb::AuthStatusRequest) -> Result<Reply, CallError> {
     let view = rules(&call).await?;
     call.permit(&view, &[quorate_kv::Need::Root])?;
     let header = Some(call.header(view.revision()));
@@ -107,7 +108,7 @@ pub(super) async fn status(call: Rpc, _: pb::AuthStatusRequest) -> Result<Reply,
 pub(super) async fn authenticate(
     call: Rpc,
     request: pb::AuthenticateRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let (view, is_newest) = rules_for_login(&call).await?;
     let auth = view.auth();
     if !auth.is_enabled() {
@@ -123,18 +124,16 @@ pub(super) async fn authenticate(
     )
     .await?;
     if principal.name().is_none() {
-        let event = AuditEvent {
-            outcome: "wrong name or password".to_owned(),
-            ..principal.audit_event("Authenticate")
-        };
-        tracing::info!(user = event.user, "login failed: wrong password");
-        call.server.handle.audit().record(AuditKind::Refusal, || event);
-        return Err(if is_newest {
-            error::auth_failed()
-        } else {
-            error::auth_failed_without_majority()
-        });
+        let user = principal.claimed_name();
+        tracing::info!(user, "login failed: wrong password");
+        let error =
+            if is_newest { error::auth_failed() } else { error::auth_failed_without_majority() };
+        return Err(error
+            .caused_by(Cause::LoginFailed)
+            .with_effect(Effect::None)
+            .with_claimed_user(user.map(str::to_owned)));
     }
+
     let token = match is_newest {
         true => call.server.tokens.issue(auth, &request.name, SystemTime::now())?,
         false => call.server.tokens.issue_unconfirmed(auth, &request.name, SystemTime::now()),

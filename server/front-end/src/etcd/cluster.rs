@@ -5,7 +5,7 @@
 //! its vote automatically once it has caught up. So adding a member never delays writes.
 
 use crate::error;
-use crate::grpc::{Reply, Status};
+use crate::grpc::{CallError, Reply};
 use crate::metadata::member_option::MemberOption;
 use crate::requests::call::Rpc;
 use crate::server::Server;
@@ -32,7 +32,7 @@ const BOOTSTRAP_POLL: Duration = Duration::from_millis(20);
 pub(super) async fn member_list(
     call: Rpc,
     request: pb::MemberListRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let view = if request.linearizable {
         call.view(false).await?
     } else {
@@ -57,7 +57,7 @@ pub fn checked_peer_urls(
     server: &Server,
     list: &ClusterMetadata,
     urls: Vec<String>,
-) -> Result<Vec<String>, Status> {
+) -> Result<Vec<String>, CallError> {
     let peer_urls = checked_urls(urls)?;
     if list.present.values().any(|member| member.peer_urls.is_empty()) {
         return Err(error::no_peer_address());
@@ -66,20 +66,23 @@ pub fn checked_peer_urls(
     Ok(peer_urls)
 }
 
-fn refused(refusal: &RemovalRefusal) -> Status {
+fn refused(refusal: &RemovalRefusal) -> CallError {
     match refusal {
         // The clients of etcd know this text.
         RemovalRefusal::NoMajority => error::not_enough_started(),
-        other => Status::failed_precondition(format!("re-configuration failed: {other}")),
+        other => CallError::failed_precondition(format!("re-configuration failed: {other}")),
     }
 }
 
-pub(super) async fn member_add(call: Rpc, request: pb::MemberAddRequest) -> Result<Reply, Status> {
+pub(super) async fn member_add(
+    call: Rpc,
+    request: pb::MemberAddRequest,
+) -> Result<Reply, CallError> {
     let list = call.view(false).await?.members().clone();
     let peer_urls = checked_peer_urls(&call.server, &list, request.peer_ur_ls)?;
     // The number is so large that a duplicate is practically impossible. The log would reject it.
     let random = getrandom::u64()
-        .map_err(|_| Status::internal("the operating system provides no random numbers"))?;
+        .map_err(|_| CallError::internal("the operating system provides no random numbers"))?;
     let id = NodeId((random >> 1).max(1));
     let member = Member { id, peer_urls, is_learner: request.is_learner, ..Member::default() };
     let list = change(&call, MemberCommand::Add { member: member.clone() }).await?;
@@ -94,7 +97,7 @@ pub(super) async fn member_add(call: Rpc, request: pb::MemberAddRequest) -> Resu
 pub(super) async fn member_remove(
     call: Rpc,
     request: pb::MemberRemoveRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let id = NodeId(request.id);
     let list = call.view(false).await?.members().clone();
     let handle = &call.server.handle;
@@ -148,7 +151,7 @@ async fn is_silent(call: &Rpc, id: NodeId) -> bool {
 pub(super) async fn member_update(
     call: Rpc,
     request: pb::MemberUpdateRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let peer_urls = match checked_urls(request.peer_ur_ls) {
         Ok(urls) => urls,
         Err(refused) => {
@@ -178,7 +181,7 @@ pub(super) async fn member_update(
 pub(super) async fn member_promote(
     call: Rpc,
     request: pb::MemberPromoteRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let id = NodeId(request.id);
     let status = call.served.status();
     let list = call.view(false).await?.members().clone();
@@ -197,7 +200,7 @@ pub(super) async fn member_promote(
     Reply::new(&pb::MemberPromoteResponse { header, members: members(&call, &list) })
 }
 
-async fn change(call: &Rpc, command: MemberCommand) -> Result<Arc<ClusterMetadata>, Status> {
+async fn change(call: &Rpc, command: MemberCommand) -> Result<Arc<ClusterMetadata>, CallError> {
     wait_for_bootstrap(call).await;
     match call.execute(Command::Members(command)).await?.outcome {
         Outcome::Members(list) => Ok(list),
@@ -243,7 +246,7 @@ async fn settle_replicas(call: &Rpc, are_unsettled: impl Fn(&ClusterMetadata) ->
 }
 
 /// Returns the URLs, if each one is `http://host:port` or `https://host:port`.
-fn checked_urls(urls: Vec<String>) -> Result<Vec<String>, Status> {
+fn checked_urls(urls: Vec<String>) -> Result<Vec<String>, CallError> {
     let is_valid = |url: &String| {
         let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
         let parts = address.and_then(|address| address.trim_end_matches('/').rsplit_once(':'));
@@ -278,14 +281,14 @@ fn check_client_ports(
     list: &ClusterMetadata,
     own: Option<NodeId>,
     urls: &[String],
-) -> Result<(), Status> {
+) -> Result<(), CallError> {
     for member in list.present.values().filter(|member| Some(member.id) != own) {
         let mut ports = client_urls(server, member);
         ports.extend(server.handle.redis_address(member.id));
         if let Some(url) =
             urls.iter().find(|url| ports.iter().any(|port| is_same_address(port, url)))
         {
-            return Err(Status::failed_precondition(format!(
+            return Err(CallError::failed_precondition(format!(
                 "the member {} serves clients at {url}; nothing was changed. Give the address of --listen-peer",
                 member.name
             )));

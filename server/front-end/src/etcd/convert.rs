@@ -2,7 +2,7 @@
 //! are not copied.
 
 use crate::error;
-use crate::grpc::Status;
+use crate::grpc::CallError;
 use quorate_kv::{
     Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, KeyValue, Operation,
     OperationResponse, PutRequest, RangeRequest, RangeResponse, Refusal, SortOrder, SortTarget,
@@ -23,7 +23,7 @@ pub(crate) fn lease_id(id: i64) -> Option<LeaseId> {
     (id != 0).then_some(LeaseId(id))
 }
 
-pub(crate) fn range_request(request: pb::RangeRequest) -> Result<RangeRequest, Status> {
+pub(crate) fn range_request(request: pb::RangeRequest) -> Result<RangeRequest, CallError> {
     let invalid = |_| error::refusal(Refusal::InvalidSort);
     let sort_order = match Order::try_from(request.sort_order).map_err(invalid)? {
         Order::None => SortOrder::None,
@@ -71,7 +71,7 @@ pub(crate) fn delete_request(request: pb::DeleteRangeRequest) -> DeleteRequest {
 }
 
 /// Prost limits nested messages to a depth of 100, which bounds the recursion.
-pub fn txn_request(request: pb::TxnRequest) -> Result<TxnRequest, Status> {
+pub fn txn_request(request: pb::TxnRequest) -> Result<TxnRequest, CallError> {
     Ok(TxnRequest {
         compare: request.compare.into_iter().map(compare).collect::<Result<_, _>>()?,
         success: request.success.into_iter().map(operation).collect::<Result<_, _>>()?,
@@ -79,7 +79,7 @@ pub fn txn_request(request: pb::TxnRequest) -> Result<TxnRequest, Status> {
     })
 }
 
-fn operation(operation: pb::RequestOp) -> Result<Operation, Status> {
+fn operation(operation: pb::RequestOp) -> Result<Operation, CallError> {
     match operation.request {
         Some(Request::RequestRange(request)) => range_request(request).map(Operation::Range),
         Some(Request::RequestPut(request)) => Ok(Operation::Put(put_request(request))),
@@ -92,7 +92,7 @@ fn operation(operation: pb::RequestOp) -> Result<Operation, Status> {
 }
 
 /// The target decides. A value of another kind is ignored.
-fn compare(compare: pb::Compare) -> Result<Compare, Status> {
+fn compare(compare: pb::Compare) -> Result<Compare, CallError> {
     let invalid = |_| error::invalid_compare();
     let result = match Result_::try_from(compare.result).map_err(invalid)? {
         Result_::Equal => CompareResult::Equal,

@@ -1,14 +1,17 @@
 //! Downgrades, which are not supported: the cluster format has only one version.
 
 use crate::error;
-use crate::grpc::{Reply, Status};
+use crate::grpc::{CallError, Reply};
 use crate::options::COMPATIBILITY_LEVEL;
 use crate::requests::call::Rpc;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 /// Validates the target version like etcd, and refuses to downgrade.
-pub(super) async fn downgrade(call: Rpc, request: pb::DowngradeRequest) -> Result<Reply, Status> {
+pub(super) async fn downgrade(
+    call: Rpc,
+    request: pb::DowngradeRequest,
+) -> Result<Reply, CallError> {
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => {
             validate(&request.version)?;
@@ -20,19 +23,19 @@ pub(super) async fn downgrade(call: Rpc, request: pb::DowngradeRequest) -> Resul
         }
         Ok(DowngradeAction::Enable) => {
             validate(&request.version)?;
-            Err(Status::failed_precondition(
+            Err(CallError::failed_precondition(
                 "Quorate does not support downgrades: there is only one version of the cluster format",
             ))
         }
         Ok(DowngradeAction::Cancel) => Err(error::no_inflight_downgrade()),
-        Err(_) => {
-            Err(Status::invalid_argument("the downgrade action must be VALIDATE, ENABLE or CANCEL"))
-        }
+        Err(_) => Err(CallError::invalid_argument(
+            "the downgrade action must be VALIDATE, ENABLE or CANCEL",
+        )),
     }
 }
 
 /// Only the previous version is a valid target.
-fn validate(version: &str) -> Result<(), Status> {
+fn validate(version: &str) -> Result<(), CallError> {
     let (major, minor) = level(version).ok_or_else(error::wrong_downgrade_version)?;
     let ours = level(COMPATIBILITY_LEVEL).expect("the constant is a version");
     let is_before = major == ours.0 && minor.checked_add(1) == Some(ours.1);
@@ -61,7 +64,11 @@ mod tests {
     fn targets() {
         let check = |version: &str, expect: Option<&str>| {
             let refused = validate(version).err();
-            assert_eq!(refused.as_ref().map(tonic::Status::message), expect, "{version}");
+            assert_eq!(
+                refused.as_ref().map(crate::call_error::CallError::message),
+                expect,
+                "{version}"
+            );
         };
         let wrong = Some("etcdserver: wrong downgrade target version format");
         let invalid = Some("etcdserver: invalid downgrade target version");

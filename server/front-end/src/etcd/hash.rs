@@ -4,7 +4,7 @@
 //! separate thread and waits for its turn among the large reads.
 
 use crate::error;
-use crate::grpc::{Reply, Status};
+use crate::grpc::{CallError, Reply};
 use crate::requests::call::Rpc;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Revision;
@@ -13,7 +13,7 @@ use quorate_types::Revision;
 const NEVER_COMPACTED: i64 = -1;
 
 /// Hashes everything that replicas agree on.
-pub(super) async fn whole(call: Rpc, _: pb::HashRequest) -> Result<Reply, Status> {
+pub(super) async fn whole(call: Rpc, _: pb::HashRequest) -> Result<Reply, CallError> {
     let view = call.served.keyspace.local_view();
     let header = Some(call.header(view.revision()));
     let (hash, _) = call.memory_waiter().on_thread(0, move || view.hash()).await?;
@@ -21,7 +21,7 @@ pub(super) async fn whole(call: Rpc, _: pb::HashRequest) -> Result<Reply, Status
 }
 
 /// Hashes the keys with their history.
-pub(super) async fn history(call: Rpc, request: pb::HashKvRequest) -> Result<Reply, Status> {
+pub(super) async fn history(call: Rpc, request: pb::HashKvRequest) -> Result<Reply, CallError> {
     let view = call.served.keyspace.local_view();
     let header = Some(call.header(view.revision()));
     let (found, _) =

@@ -1,20 +1,23 @@
 //! gRPC's health service: whether this node serves requests at all. `/readyz` also checks the
 //! quorum.
 
-use crate::grpc::{Incoming, Messages, Reply, Responses, Status, Streamed, decode, encode};
+use crate::grpc::{CallError, Incoming, Messages, Reply, Responses, Streamed, decode, encode};
 use crate::requests::call::Rpc;
 use crate::server::Server;
 use quorate_proto::health::health_check_response::ServingStatus;
 use quorate_proto::health::{HealthCheckRequest, HealthCheckResponse};
 
-pub(super) async fn check(call: Rpc, request: HealthCheckRequest) -> Result<Reply, Status> {
+pub(super) async fn check(call: Rpc, request: HealthCheckRequest) -> Result<Reply, CallError> {
     if !is_known(&request) {
-        return Err(Status::not_found("unknown service"));
+        return Err(CallError::not_found("unknown service"));
     }
     Reply::new(&response(serving(&call.server)))
 }
 
-pub(super) async fn watch(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn watch(
+    call: Rpc,
+    mut messages: Messages<Incoming>,
+) -> Result<Streamed, CallError> {
     let request: HealthCheckRequest = decode(messages.only().await?)?;
     let (responses, streamed) = Streamed::channel(call.server.outbox(), call.revoked(None));
     tokio::spawn(async move {

@@ -3,7 +3,8 @@
 use super::convert;
 use crate::budget::Permit;
 use crate::error;
-use crate::grpc::{Reply, Status};
+use crate::failure::Effect;
+use crate::grpc::{CallError, Reply};
 use crate::requests::call::Rpc;
 use crate::requests::large_requests::{RangeReading, ReadFailure, Reading, SMALL};
 use quorate_kv::{Command, Cost, Need, Operation, Outcome, ReadError, Refusal, TxnRequest, View};
@@ -12,7 +13,7 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_types::Revision;
 use std::sync::Arc;
 
-pub(super) async fn put(call: Rpc, request: pb::PutRequest) -> Result<Reply, Status> {
+pub(super) async fn put(call: Rpc, request: pb::PutRequest) -> Result<Reply, CallError> {
     let done = call.execute(Command::Put(convert::put_request(request))).await?;
     let Outcome::Put { prev_kv } = done.outcome else { unreachable!("a put has a put's outcome") };
     let reply =
@@ -23,7 +24,7 @@ pub(super) async fn put(call: Rpc, request: pb::PutRequest) -> Result<Reply, Sta
 pub(super) async fn delete_range(
     call: Rpc,
     request: pb::DeleteRangeRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let done = call.execute(Command::Delete(convert::delete_request(request))).await?;
     let Outcome::Delete { deleted, prev_kvs } = done.outcome else {
         unreachable!("a deletion has a deletion's outcome")
@@ -41,8 +42,8 @@ pub(super) async fn delete_range(
 async fn respond(
     call: Rpc,
     permit: Option<Permit>,
-    encode: impl FnOnce(&Rpc) -> Result<Reply, Status> + Send + 'static,
-) -> Result<Reply, Status> {
+    encode: impl FnOnce(&Rpc) -> Result<Reply, CallError> + Send + 'static,
+) -> Result<Reply, CallError> {
     let is_large =
         permit.as_ref().is_some_and(|permit| permit.len_bytes() > SMALL.response_len_bytes);
     let encode = move || encode(&call).map(|reply| Reply { permit, ..reply });
@@ -51,19 +52,20 @@ async fn respond(
     }
     let encoded = tokio::task::spawn_blocking(encode).await;
     encoded.map_err(|_| {
-        Status::unavailable("the write was applied, but its response cannot be encoded")
+        CallError::unavailable("the write was applied, but its response cannot be encoded")
+            .with_effect(Effect::Applied)
     })?
 }
 
 /// Deviation: `physical` does not wait until the space is free. Compacted revisions cannot be read
 /// in any case.
-pub(super) async fn compact(call: Rpc, request: pb::CompactionRequest) -> Result<Reply, Status> {
+pub(super) async fn compact(call: Rpc, request: pb::CompactionRequest) -> Result<Reply, CallError> {
     let done = call.execute(Command::Compact { revision: Revision(request.revision) }).await?;
     let response = pb::CompactionResponse { header: Some(call.header(done.revision)) };
     call.reply(&response, done.index)
 }
 
-pub(super) async fn range(call: Rpc, request: pb::RangeRequest) -> Result<Reply, Status> {
+pub(super) async fn range(call: Rpc, request: pb::RangeRequest) -> Result<Reply, CallError> {
     let serializable = request.serializable;
     let request = convert::range_request(request)?;
     quorate_kv::validate_range(&request).map_err(error::refusal)?;
@@ -79,7 +81,7 @@ pub(super) async fn range(call: Rpc, request: pb::RangeRequest) -> Result<Reply,
     call.respond(RangeReading { view, request, convert }).await
 }
 
-pub(super) async fn txn(call: Rpc, request: pb::TxnRequest) -> Result<Reply, Status> {
+pub(super) async fn txn(call: Rpc, request: pb::TxnRequest) -> Result<Reply, CallError> {
     let serializable = is_serializable(&request);
     let request = convert::txn_request(request)?;
     if !quorate_kv::has_at_most(&request, call.server.options.txn_operations_max) {
@@ -99,7 +101,7 @@ pub(super) async fn txn(call: Rpc, request: pb::TxnRequest) -> Result<Reply, Sta
     .await
 }
 
-async fn read_txn(call: Rpc, request: TxnRequest, serializable: bool) -> Result<Reply, Status> {
+async fn read_txn(call: Rpc, request: TxnRequest, serializable: bool) -> Result<Reply, CallError> {
     quorate_kv::validate_txn(&request).map_err(error::refusal)?;
     let view = call.view(serializable).await?;
     call.permit(&view, &quorate_kv::txn_needs(&request))?;
@@ -128,18 +130,18 @@ impl Reading for TxnReading {
     }
 }
 
-fn refuse_conditions(call: &Rpc, request: &TxnRequest) -> Result<(), Status> {
+fn refuse_conditions(call: &Rpc, request: &TxnRequest) -> Result<(), CallError> {
     if has_compare(request) { allow_conditions(call) } else { Ok(()) }
 }
 
 /// Conditional writes need a linearizable keyspace.
-pub(super) fn allow_conditions(call: &Rpc) -> Result<(), Status> {
+pub(super) fn allow_conditions(call: &Rpc) -> Result<(), CallError> {
     let keyspace = &call.served.keyspace;
     let level = keyspace.level();
     if level.allows_conditional_writes() {
         return Ok(());
     }
-    Err(Status::failed_precondition(format!(
+    Err(CallError::failed_precondition(format!(
         "keyspace {:?} is {level}: a conditional write needs a linearizable keyspace, because the client may have read stale \
          data before",
         keyspace.name()

@@ -2,7 +2,7 @@
 
 use super::convert::lease_id;
 use crate::error;
-use crate::grpc::{Incoming, Messages, Reply, Responses, Status, Streamed, decode, encode_into};
+use crate::grpc::{CallError, Incoming, Messages, Reply, Responses, Streamed, decode, encode_into};
 use crate::requests::call::{Rpc, WriteOutcome};
 use crate::requests::large_requests::{ReadFailure, Reading, SizedReading};
 use bytes::BytesMut;
@@ -22,7 +22,7 @@ const LISTED_LEASE_LEN_BYTES: u64 = 16;
 /// The TTL of a lease that does not exist.
 const NO_LEASE_TTL: i64 = -1;
 
-pub(super) async fn grant(call: Rpc, request: pb::LeaseGrantRequest) -> Result<Reply, Status> {
+pub(super) async fn grant(call: Rpc, request: pb::LeaseGrantRequest) -> Result<Reply, CallError> {
     let done = granted(&call, lease_id(request.id), request.ttl).await?;
     let Outcome::LeaseGranted { id, ttl_s } = done.outcome else {
         unreachable!("a grant has a grant's outcome")
@@ -39,7 +39,7 @@ pub(super) async fn granted(
     call: &Rpc,
     requested: Option<LeaseId>,
     ttl_s: i64,
-) -> Result<WriteOutcome, Status> {
+) -> Result<WriteOutcome, CallError> {
     let mut draws = 0;
     loop {
         let id = requested.map_or_else(draw, Ok)?;
@@ -51,18 +51,18 @@ pub(super) async fn granted(
     }
 }
 
-fn is_taken(status: &Status) -> bool {
-    status.message() == error::refusal(Refusal::LeaseExists).message()
+fn is_taken(status: &CallError) -> bool {
+    status.refusal() == Some(Refusal::LeaseExists)
 }
 
 /// A positive id.
-fn draw() -> Result<LeaseId, Status> {
+fn draw() -> Result<LeaseId, CallError> {
     let random = getrandom::u64()
-        .map_err(|_| Status::internal("the operating system provides no random numbers"))?;
+        .map_err(|_| CallError::internal("the operating system provides no random numbers"))?;
     Ok(LeaseId((random >> 1).max(1) as i64))
 }
 
-pub(super) async fn revoke(call: Rpc, request: pb::LeaseRevokeRequest) -> Result<Reply, Status> {
+pub(super) async fn revoke(call: Rpc, request: pb::LeaseRevokeRequest) -> Result<Reply, CallError> {
     let done = call.execute(Command::LeaseRevoke { id: LeaseId(request.id) }).await?;
     let header = Some(call.header(done.revision));
     call.reply(&pb::LeaseRevokeResponse { header }, done.index)
@@ -71,7 +71,7 @@ pub(super) async fn revoke(call: Rpc, request: pb::LeaseRevokeRequest) -> Result
 pub(super) async fn time_to_live(
     call: Rpc,
     request: pb::LeaseTimeToLiveRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let view = call.view(false).await?;
     let call = Arc::new(call);
     call.respond(LeaseReading { call: call.clone(), view, request }).await
@@ -123,7 +123,7 @@ impl Reading for LeaseReading {
 
 /// As in etcd, this node responds from its current state. In a session, the response is never older
 /// than what the session has seen.
-pub(super) async fn leases(call: Rpc, _: pb::LeaseLeasesRequest) -> Result<Reply, Status> {
+pub(super) async fn leases(call: Rpc, _: pb::LeaseLeasesRequest) -> Result<Reply, CallError> {
     let view = call.view(true).await?;
     call.permit(&view, &[Need::Anybody])?;
     let call = Arc::new(call);
@@ -142,7 +142,7 @@ pub(super) async fn leases(call: Rpc, _: pb::LeaseLeasesRequest) -> Result<Reply
 pub(super) async fn keep_alive(
     call: Rpc,
     requests: Messages<Incoming>,
-) -> Result<Streamed, Status> {
+) -> Result<Streamed, CallError> {
     let (responses, streamed) = Streamed::channel(call.server.outbox(), call.revoked(None));
     tokio::spawn(call.server.clone().fairly(async move {
         let task = KeepAlive { call, requests };
@@ -160,7 +160,7 @@ struct KeepAlive {
 }
 
 impl KeepAlive {
-    async fn run(mut self, responses: &Responses) -> Result<(), Status> {
+    async fn run(mut self, responses: &Responses) -> Result<(), CallError> {
         let mut stopping = self.call.server.stopping();
         let mut leaderless = self.call.served.leadership.leaderless();
         let needs_leader = self.call.options.require_leader;
@@ -181,7 +181,7 @@ impl KeepAlive {
     }
 
     /// Collects the renewals that arrived together.
-    fn gather(&mut self, first: Bytes) -> Result<Vec<LeaseId>, Status> {
+    fn gather(&mut self, first: Bytes) -> Result<Vec<LeaseId>, CallError> {
         let mut ids = Vec::new();
         let mut next = Some(first);
         while let Some(bytes) = next {
@@ -194,7 +194,7 @@ impl KeepAlive {
         Ok(ids)
     }
 
-    async fn renew(&self, ids: Vec<LeaseId>) -> Result<Bytes, Status> {
+    async fn renew(&self, ids: Vec<LeaseId>) -> Result<Bytes, CallError> {
         // As in etcd, the header has the revision before the renewal.
         let header = self.call.header(self.call.served.keyspace.local_view().revision());
         let ttls_s = self

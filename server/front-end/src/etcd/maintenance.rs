@@ -2,7 +2,7 @@
 
 use super::alarm;
 use crate::error;
-use crate::grpc::{Reply, Status};
+use crate::grpc::{CallError, Reply};
 use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
 use crate::requests::call::Rpc;
 use http::HeaderValue;
@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{self as pb};
 use quorate_types::{NodeId, SessionId};
 
 /// The status of this node and the selected keyspace.
-pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, Status> {
+pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, CallError> {
     call.close_write_session().await?;
     let session = call.open_write_session().await?;
     let view = call.served.keyspace.local_view();
@@ -49,7 +49,7 @@ pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, Sta
 }
 
 /// Frees the space of all keyspaces on this node. Unlike etcd, the node serves clients meanwhile.
-pub(super) async fn defragment(call: Rpc, _: pb::DefragmentRequest) -> Result<Reply, Status> {
+pub(super) async fn defragment(call: Rpc, _: pb::DefragmentRequest) -> Result<Reply, CallError> {
     call.audit_start();
     call.server.handle.defragment().await.map_err(|source| error::defragment_failed(&source))?;
     Reply::new(&pb::DefragmentResponse::default())
@@ -60,7 +60,7 @@ pub(super) async fn defragment(call: Rpc, _: pb::DefragmentRequest) -> Result<Re
 pub(super) async fn move_leader(
     call: Rpc,
     request: pb::MoveLeaderRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let me = call.server.handle.node_id();
     if call.served.status().leader != Some(me) {
         return Err(error::not_leader());

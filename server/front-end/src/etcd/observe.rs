@@ -8,7 +8,7 @@ use super::convert::key_value;
 use super::queue;
 use crate::budget::{Permit, UNKNOWN_LEN_BYTES};
 use crate::error;
-use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
+use crate::grpc::{CallError, Incoming, Messages, Responses, Streamed, decode, encode};
 use crate::requests::call::Rpc;
 use crate::server::REQUEST_BYTES;
 use quorate_driver::WatchStream;
@@ -20,7 +20,7 @@ use quorate_types::{Bytes, Revision};
 pub(super) async fn observe(
     call: Rpc,
     mut messages: Messages<Incoming>,
-) -> Result<Streamed, Status> {
+) -> Result<Streamed, CallError> {
     let request: pb::LeaderRequest = decode(messages.only().await?)?;
     let view = call.view(false).await?;
     let range = queue::range(&request.name);
@@ -51,7 +51,7 @@ struct Observer {
 }
 
 impl Observer {
-    async fn run(&self, mut view: std::sync::Arc<quorate_kv::View>) -> Result<(), Status> {
+    async fn run(&self, mut view: std::sync::Arc<quorate_kv::View>) -> Result<(), CallError> {
         loop {
             let next = Revision(view.revision().0 + 1);
             let (first, _) = queue::first(&self.call, &view, &self.name, true).await?;
@@ -78,7 +78,7 @@ impl Observer {
     }
 
     /// Sends what the leader proclaims from revision `next` on, until its key is deleted.
-    async fn follow(&self, key: Bytes, next: Revision) -> Result<(), Status> {
+    async fn follow(&self, key: Bytes, next: Revision) -> Result<(), CallError> {
         let mut stream = self
             .watch(WatchSpec {
                 range: KeyRange::one(key),
@@ -106,7 +106,7 @@ impl Observer {
         }
     }
 
-    async fn wait_for_one(&self, next: Revision) -> Result<(), Status> {
+    async fn wait_for_one(&self, next: Revision) -> Result<(), CallError> {
         let mut stream = self
             .watch(WatchSpec {
                 range: queue::range(&self.name),
@@ -125,7 +125,7 @@ impl Observer {
     }
 
     /// Events, or an error if the history has been compacted.
-    async fn next(&self, stream: &mut WatchStream) -> Result<WatchMessage, Status> {
+    async fn next(&self, stream: &mut WatchStream) -> Result<WatchMessage, CallError> {
         let mut stopping = self.call.server.stopping();
         let mut leaderless = self.call.served.leadership.leaderless();
         let needs_leader = self.call.options.require_leader;
@@ -148,7 +148,7 @@ impl Observer {
         permit: Permit,
         revision: Revision,
         leader: KeyValue,
-    ) -> Result<(), Status> {
+    ) -> Result<(), CallError> {
         let header = Some(self.call.header(revision));
         let response = pb::LeaderResponse { header, kv: Some(key_value(leader)) };
         let frame = encode(&response)?;
@@ -157,6 +157,6 @@ impl Observer {
     }
 }
 
-fn canceled() -> Status {
-    Status::cancelled("context canceled")
+fn canceled() -> CallError {
+    CallError::cancelled("context canceled")
 }

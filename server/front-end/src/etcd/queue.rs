@@ -16,8 +16,7 @@
 use super::{kv, lease};
 use crate::budget::Permit;
 use crate::error;
-use crate::grpc::{Code, Reply, Status};
-use crate::observe::blame::declare;
+use crate::grpc::{CallError, Code, Reply};
 use crate::requests::call::{Rpc, WriteOutcome};
 use crate::requests::large_requests::{RangeReading, SMALL};
 use crate::server::REQUEST_BYTES;
@@ -89,17 +88,17 @@ enum End {
     /// The key was deleted or replaced.
     Lost,
     /// Another failure.
-    Failed(Status),
+    Failed(CallError),
 }
 
-impl From<Status> for End {
-    fn from(status: Status) -> Self {
+impl From<CallError> for End {
+    fn from(status: CallError) -> Self {
         End::Failed(status)
     }
 }
 
 /// Creates the response when it is the client's turn.
-type Respond = fn(&Rpc, &QueuedKey, Seen) -> Result<Reply, Status>;
+type Respond = fn(&Rpc, &QueuedKey, Seen) -> Result<Reply, CallError>;
 
 /// All keys of the queue `name`.
 pub(super) fn range(name: &[u8]) -> KeyRange {
@@ -169,7 +168,7 @@ pub(super) async fn first(
     view: &Arc<View>,
     name: &[u8],
     keys_only: bool,
-) -> Result<(Option<KeyValue>, Permit), Status> {
+) -> Result<(Option<KeyValue>, Permit), CallError> {
     find(call, view, RangeRequest { keys_only, ..oldest(range(name)) }).await
 }
 
@@ -178,7 +177,7 @@ async fn find(
     call: &Rpc,
     view: &Arc<View>,
     request: RangeRequest,
-) -> Result<(Option<KeyValue>, Permit), Status> {
+) -> Result<(Option<KeyValue>, Permit), CallError> {
     let convert = |found: RangeResponse| Ok(found.kvs.into_iter().next());
     call.memory_waiter().read(RangeReading { view: view.clone(), request, convert }).await
 }
@@ -194,12 +193,11 @@ fn oldest(range: KeyRange) -> RangeRequest {
 }
 
 /// A rejection as etcd sends it for these services: the text without a specific code.
-pub(super) fn uncoded(status: Status) -> Status {
+pub(super) fn uncoded(status: CallError) -> CallError {
     match status.code() {
-        Code::NotFound | Code::InvalidArgument | Code::OutOfRange => declare(
-            crate::observe::blame::of_status(&status),
-            Status::new(Code::Unknown, status.message()),
-        ),
+        Code::NotFound | Code::InvalidArgument | Code::OutOfRange => {
+            status.with_code(Code::Unknown)
+        }
         _ => status,
     }
 }
@@ -210,7 +208,7 @@ pub(super) async fn enter(
     call: Rpc,
     contender: Candidate,
     respond: Respond,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     kv::allow_conditions(&call)?;
     call.refuse_number()?;
     let charge =
@@ -227,7 +225,7 @@ async fn stand(
     mut call: Rpc,
     contender: Candidate,
     respond: Respond,
-    mut client: oneshot::Sender<Result<Reply, Status>>,
+    mut client: oneshot::Sender<Result<Reply, CallError>>,
 ) {
     let lost = contender.lost;
     let (queued_key, served) = match QueuedKey::take(&call, contender).await {
@@ -248,7 +246,7 @@ async fn stand(
             if queued_key.has_own_lease {
                 queued_key.give_back(&mut call).await;
             }
-            Err(declare(RefusalCause::Client, Status::new(Code::Unknown, lost)))
+            Err(CallError::new(Code::Unknown, lost).caused_by(RefusalCause::Client))
         }
         Err(End::Failed(status)) => {
             queued_key.give_back(&mut call).await;
@@ -264,7 +262,10 @@ async fn stand(
 
 impl QueuedKey {
     /// Writes the key. Also returns the state if the key is already the oldest one.
-    async fn take(call: &Rpc, contender: Candidate) -> Result<(QueuedKey, Option<Seen>), Status> {
+    async fn take(
+        call: &Rpc,
+        contender: Candidate,
+    ) -> Result<(QueuedKey, Option<Seen>), CallError> {
         let has_own_lease = contender.lease == 0;
         let lease = if has_own_lease {
             let Outcome::LeaseGranted { id, .. } =
@@ -390,7 +391,7 @@ impl<'a> Waiter<'a> {
 
     async fn wait(
         mut self,
-        client: &mut oneshot::Sender<Result<Reply, Status>>,
+        client: &mut oneshot::Sender<Result<Reply, CallError>>,
     ) -> Result<Seen, End> {
         let deadline = self.call.deadline();
         loop {
@@ -403,7 +404,7 @@ impl<'a> Waiter<'a> {
             tokio::select! {
                 changed = self.changed() => changed?,
                 status = revoked => return Err(status.into()),
-                () = client.closed() => return Err(Status::cancelled("context canceled").into()),
+                () = client.closed() => return Err(CallError::cancelled("context canceled").into()),
                 () = passed(deadline) => return Err(error::deadline_exceeded().into()),
             }
         }
@@ -450,7 +451,7 @@ impl<'a> Waiter<'a> {
 
     /// Returns when a watched key may have been deleted. Meanwhile, it renews the lease if that was
     /// granted for this call.
-    async fn changed(&mut self) -> Result<(), Status> {
+    async fn changed(&mut self) -> Result<(), CallError> {
         let mut stopping = self.call.server.stopping();
         let mut leaderless = self.call.served.leadership.leaderless();
         let needs_leader = self.call.options.require_leader;
@@ -494,7 +495,7 @@ async fn passed(deadline: Option<Instant>) {
 #[cfg(test)]
 mod tests {
     use super::{key, uncoded};
-    use crate::grpc::{Code, Status};
+    use crate::grpc::{CallError, Code};
     use quorate_types::LeaseId;
 
     #[test]
@@ -509,7 +510,7 @@ mod tests {
     #[test]
     fn only_final_refusals_lose_their_code() {
         let check = |code, expect| {
-            let status = uncoded(Status::new(code, "text"));
+            let status = uncoded(CallError::new(code, "text"));
             assert_eq!((status.code(), status.message()), (expect, "text"));
         };
         check(Code::NotFound, Code::Unknown);

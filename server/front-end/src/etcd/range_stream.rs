@@ -3,7 +3,7 @@
 use super::convert;
 use crate::budget::UNKNOWN_LEN_BYTES;
 use crate::error;
-use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
+use crate::grpc::{CallError, Incoming, Messages, Responses, Streamed, decode, encode};
 use crate::requests::call::Rpc;
 use crate::requests::large_requests::SMALL_ROWS;
 use prost::Message;
@@ -21,13 +21,13 @@ const FIRST_ROWS: u64 = 10;
 pub(super) async fn range_stream(
     call: Rpc,
     mut messages: Messages<Incoming>,
-) -> Result<Streamed, Status> {
+) -> Result<Streamed, CallError> {
     let request: pb::RangeRequest = decode(messages.only().await?)?;
     let serializable = request.serializable;
     let request = convert::range_request(request)?;
     quorate_kv::validate_range(&request).map_err(error::refusal)?;
     if !is_in_key_order(&request) {
-        return Err(Status::unimplemented(
+        return Err(CallError::unimplemented(
             "etcdserver: a range stream supports only the order by key, and no filters",
         ));
     }
@@ -71,7 +71,7 @@ impl Paging {
         Paging { call, view, request, left, rows: FIRST_ROWS, count: None }
     }
 
-    async fn run(mut self, responses: &Responses) -> Result<(), Status> {
+    async fn run(mut self, responses: &Responses) -> Result<(), CallError> {
         loop {
             // A chunk is about as long as the largest request. Its length is known after the read.
             let len_bytes = self.call.server.options.max_request_len_bytes.min(UNKNOWN_LEN_BYTES);
@@ -82,7 +82,7 @@ impl Paging {
             });
             let chunk;
             (self, chunk) =
-                reading.await.map_err(|_| Status::internal("the read failed on this member"))?;
+                reading.await.map_err(|_| CallError::internal("the read failed on this member"))?;
             let (frame, is_last) = chunk?;
             if responses.send_in(permit, frame).await.is_err() || is_last {
                 return Ok(());
@@ -91,7 +91,7 @@ impl Paging {
     }
 
     /// The next chunk, and whether it is the last one.
-    fn next(&mut self) -> Result<(Bytes, bool), Status> {
+    fn next(&mut self) -> Result<(Bytes, bool), CallError> {
         let mut chunk = self.read().map_err(|refused| error::read(&refused))?;
         let count = *self.count.get_or_insert(chunk.count);
         self.left -= (chunk.kvs.len() as u64).min(self.left);

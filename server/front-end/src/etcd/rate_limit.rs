@@ -1,6 +1,6 @@
 //! Envoy's service for rate limits. The rules are those of `/v1/limits`.
 
-use crate::grpc::{Reply, Status};
+use crate::grpc::{CallError, Reply};
 use crate::requests::call::Rpc;
 use quorate_kv::Need;
 use quorate_limits::driver::{counter_key, envoy};
@@ -9,9 +9,9 @@ use quorate_proto::ratelimit as pb;
 pub(super) async fn should_rate_limit(
     call: Rpc,
     request: pb::RateLimitRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let domain = request.domain.clone();
-    let demands = envoy::descriptors(request).map_err(Status::invalid_argument)?;
+    let demands = envoy::descriptors(request).map_err(CallError::invalid_argument)?;
     // This comes first, so that a refusal does not reveal which rules exist.
     let keys: Vec<String> =
         demands.iter().map(|demand| counter_key(&domain, &demand.entries)).collect();
@@ -20,7 +20,7 @@ pub(super) async fn should_rate_limit(
     if crate::requests::home::own_keyspace(&call.server, &call.principal).as_deref()
         != Some(call.served.keyspace.name())
     {
-        return Err(Status::invalid_argument(crate::requests::home::FOREIGN_LIMIT));
+        return Err(CallError::invalid_argument(crate::requests::home::FOREIGN_LIMIT));
     }
     let limits = &call.served.limits;
     let Some(rules) = limits.rules(&domain) else {
@@ -32,8 +32,8 @@ pub(super) async fn should_rate_limit(
         .check(&call.server.options.memory, members, session, &domain, &rules, &demands)
         .await;
     let verdicts = checked.map_err(|uncounted| match uncounted.is_unavailable {
-        true => Status::unavailable(uncounted.reason),
-        false => Status::invalid_argument(uncounted.reason),
+        true => CallError::unavailable(uncounted.reason),
+        false => CallError::invalid_argument(uncounted.reason),
     })?;
     Reply::new(&envoy::response(&verdicts))
 }

@@ -2,7 +2,7 @@
 
 use super::auth::{change, keyspace, rules};
 use crate::error;
-use crate::grpc::{Reply, Status};
+use crate::grpc::{CallError, Reply};
 use crate::requests::call::Rpc;
 use crate::requests::large_requests::{SizedReading, list_len_bytes};
 use quorate_backup::{keyspace_permission, permission, role_message};
@@ -12,13 +12,13 @@ use quorate_proto::authpb;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Bytes;
 
-pub(super) async fn add(call: Rpc, request: pb::AuthRoleAddRequest) -> Result<Reply, Status> {
+pub(super) async fn add(call: Rpc, request: pb::AuthRoleAddRequest) -> Result<Reply, CallError> {
     let done = change(&call, AuthCommand::RoleAdd { name: request.name }).await?;
     Reply::new(&pb::AuthRoleAddResponse { header: Some(call.header(done.revision)) })
 }
 
 /// All users may see their own roles.
-pub(super) async fn get(call: Rpc, request: pb::AuthRoleGetRequest) -> Result<Reply, Status> {
+pub(super) async fn get(call: Rpc, request: pb::AuthRoleGetRequest) -> Result<Reply, CallError> {
     let view = rules(&call).await?;
     call.permit(&view, &[Need::Role(&request.role)])?;
     let role =
@@ -41,7 +41,7 @@ pub(super) async fn get(call: Rpc, request: pb::AuthRoleGetRequest) -> Result<Re
     call.respond(SizedReading { len_bytes, read }).await
 }
 
-pub(super) async fn list(call: Rpc, _: pb::AuthRoleListRequest) -> Result<Reply, Status> {
+pub(super) async fn list(call: Rpc, _: pb::AuthRoleListRequest) -> Result<Reply, CallError> {
     let view = rules(&call).await?;
     call.permit(&view, &[Need::Root])?;
     let header = Some(call.header(view.revision()));
@@ -53,7 +53,10 @@ pub(super) async fn list(call: Rpc, _: pb::AuthRoleListRequest) -> Result<Reply,
     call.respond(SizedReading { len_bytes, read }).await
 }
 
-pub(super) async fn delete(call: Rpc, request: pb::AuthRoleDeleteRequest) -> Result<Reply, Status> {
+pub(super) async fn delete(
+    call: Rpc,
+    request: pb::AuthRoleDeleteRequest,
+) -> Result<Reply, CallError> {
     let done = change(&call, AuthCommand::RoleDelete { name: request.role }).await?;
     Reply::new(&pb::AuthRoleDeleteResponse { header: Some(call.header(done.revision)) })
 }
@@ -61,7 +64,7 @@ pub(super) async fn delete(call: Rpc, request: pb::AuthRoleDeleteRequest) -> Res
 pub(super) async fn grant_permission(
     call: Rpc,
     request: pb::AuthRoleGrantPermissionRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let given = request.perm.ok_or_else(error::permission_not_given)?;
     let permission =
         permission(given).ok_or_else(|| error::refusal(Refusal::InvalidAuthManagement))?;
@@ -73,7 +76,7 @@ pub(super) async fn grant_permission(
 pub(super) async fn revoke_permission(
     call: Rpc,
     request: pb::AuthRoleRevokePermissionRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let range = KeyRange { key: request.key, end: request.range_end };
     let done = change(
         &call,
@@ -86,11 +89,11 @@ pub(super) async fn revoke_permission(
 pub(super) async fn grant_keyspace(
     call: Rpc,
     request: pb::AuthRoleKeyspaceRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let permission =
         request.perm.and_then(keyspace_permission).ok_or_else(error::permission_not_given)?;
     if permission.access == Access::Owner && permission.keyspace == DEFAULT_KEYSPACE {
-        return Err(Status::invalid_argument(
+        return Err(CallError::invalid_argument(
             "keyspace \"default\" contains the users, so only root can own it",
         ));
     }
@@ -103,7 +106,7 @@ pub(super) async fn grant_keyspace(
 pub(super) async fn revoke_keyspace(
     call: Rpc,
     request: pb::AuthRoleKeyspaceRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let Permission { keyspace, range, .. } =
         request.perm.and_then(keyspace_permission).ok_or_else(error::permission_not_given)?;
     let done =

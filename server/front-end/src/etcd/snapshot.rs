@@ -9,7 +9,7 @@
 
 use crate::error;
 use crate::flag::Flag;
-use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
+use crate::grpc::{CallError, Incoming, Messages, Responses, Streamed, decode, encode};
 use crate::options::COMPATIBILITY_LEVEL;
 use crate::pipe::{PipeWriter, pipe};
 use crate::redis::{DumpError, dump};
@@ -34,7 +34,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn snapshot(
     call: Rpc,
     mut messages: Messages<Incoming>,
-) -> Result<Streamed, Status> {
+) -> Result<Streamed, CallError> {
     let _: pb::SnapshotRequest = decode(messages.only().await?)?;
     // A tenant leaves the other permit to the operator.
     let download = call
@@ -61,7 +61,7 @@ async fn send(
     responses: &Responses,
     mut stopping: Flag,
     _permit: OwnedSemaphorePermit,
-) -> Result<(), Status> {
+) -> Result<(), CallError> {
     tracing::info!("sending a snapshot");
     let (out, mut chunks) = pipe();
     let len_bytes = Arc::new(OnceLock::<u64>::new());
@@ -95,15 +95,15 @@ async fn write(
     responses: &Responses,
     out: PipeWriter,
     len_bytes: Arc<OnceLock<u64>>,
-) -> Result<(), Status> {
+) -> Result<(), CallError> {
     if let Some(redis_keyspace) = &call.redis_keyspace {
         let skipped = call.skipped_shards.iter().copied().map(usize::from).collect();
         return dump(redis_keyspace, skipped, None, call.flavor, out).await.map_err(|error| {
             match error {
                 DumpError::Backup(BackupFailure::Request(failure)) => call.failed(failure),
-                DumpError::Backup(error) => Status::unavailable(error.to_string()),
+                DumpError::Backup(error) => CallError::unavailable(error.to_string()),
                 DumpError::Export(failure) => status(failure),
-                DumpError::Panicked => Status::internal(error.to_string()),
+                DumpError::Panicked => CallError::internal(error.to_string()),
             }
         });
     }
@@ -133,19 +133,21 @@ async fn write(
     written.await?.map_err(status)
 }
 
-fn status(failure: ExportError) -> Status {
+fn status(failure: ExportError) -> CallError {
     match failure {
         ExportError::Tables(source) => error::tables(&source),
         ExportError::Unwanted => error::stopped(),
-        failure => Status::unavailable(format!("this member cannot create a snapshot: {failure}")),
+        failure => {
+            CallError::unavailable(format!("this member cannot create a snapshot: {failure}"))
+        }
     }
 }
 
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Status> {
+) -> Result<T, CallError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|_| Status::internal("the snapshot failed on this member"))
+    done.map_err(|_| CallError::internal("the snapshot failed on this member"))
 }
 
 async fn put(
@@ -153,15 +155,15 @@ async fn put(
     stopping: &mut Flag,
     blob: Bytes,
     left: u64,
-) -> Result<(), Status> {
+) -> Result<(), CallError> {
     let version = COMPATIBILITY_LEVEL.to_owned();
     let response = pb::SnapshotResponse { header: None, remaining_bytes: left, blob, version };
     let frame = encode(&response)?;
     tokio::select! {
         sent = tokio::time::timeout(CHUNK_TIMEOUT, responses.send(Ok(frame))) => match sent {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(Status::cancelled("context canceled")),
-            Err(_) => Err(Status::deadline_exceeded("the client reads the snapshot too slowly")),
+            Ok(Err(_)) => Err(CallError::cancelled("context canceled")),
+            Err(_) => Err(CallError::deadline_exceeded("the client reads the snapshot too slowly")),
         },
         () = stopping.raised() => Err(error::stopped()),
     }

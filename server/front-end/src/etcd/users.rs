@@ -1,7 +1,7 @@
 //! The Auth service's users. Passwords are hashed here, so they are never in the log.
 
 use super::auth::{change, keyspace, rules};
-use crate::grpc::{Reply, Status};
+use crate::grpc::{CallError, Reply};
 use crate::passwords::is_hash;
 use crate::requests::call::Rpc;
 use crate::requests::large_requests::{SizedReading, list_len_bytes};
@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_types::Bytes;
 use std::collections::BTreeSet;
 
-pub(super) async fn add(call: Rpc, request: pb::AuthUserAddRequest) -> Result<Reply, Status> {
+pub(super) async fn add(call: Rpc, request: pb::AuthUserAddRequest) -> Result<Reply, CallError> {
     if request.name.is_empty() {
         return Err(crate::error::refusal(Refusal::UserNameEmpty));
     }
@@ -26,7 +26,7 @@ pub(super) async fn add(call: Rpc, request: pb::AuthUserAddRequest) -> Result<Re
 }
 
 /// Users may see themselves.
-pub(super) async fn get(call: Rpc, request: pb::AuthUserGetRequest) -> Result<Reply, Status> {
+pub(super) async fn get(call: Rpc, request: pb::AuthUserGetRequest) -> Result<Reply, CallError> {
     let view = rules(&call).await?;
     call.permit(&view, &[Need::User(&request.name)])?;
     let user = view.auth().user(&request.name);
@@ -42,7 +42,7 @@ pub(super) async fn get(call: Rpc, request: pb::AuthUserGetRequest) -> Result<Re
     call.respond(SizedReading { len_bytes, read }).await
 }
 
-pub(super) async fn list(call: Rpc, _: pb::AuthUserListRequest) -> Result<Reply, Status> {
+pub(super) async fn list(call: Rpc, _: pb::AuthUserListRequest) -> Result<Reply, CallError> {
     let view = rules(&call).await?;
     call.permit(&view, &[Need::Root])?;
     let header = Some(call.header(view.revision()));
@@ -54,7 +54,10 @@ pub(super) async fn list(call: Rpc, _: pb::AuthUserListRequest) -> Result<Reply,
     call.respond(SizedReading { len_bytes, read }).await
 }
 
-pub(super) async fn delete(call: Rpc, request: pb::AuthUserDeleteRequest) -> Result<Reply, Status> {
+pub(super) async fn delete(
+    call: Rpc,
+    request: pb::AuthUserDeleteRequest,
+) -> Result<Reply, CallError> {
     let done = change(&call, AuthCommand::UserDelete { name: request.name }).await?;
     Reply::new(&pb::AuthUserDeleteResponse { header: Some(call.header(done.revision)) })
 }
@@ -62,7 +65,7 @@ pub(super) async fn delete(call: Rpc, request: pb::AuthUserDeleteRequest) -> Res
 pub(super) async fn change_password(
     call: Rpc,
     request: pb::AuthUserChangePasswordRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let password_hash = hash(&call, request.password, &request.hashed_password).await?;
     let done = change(&call, AuthCommand::UserChangePassword { name: request.name, password_hash })
         .await?;
@@ -72,7 +75,7 @@ pub(super) async fn change_password(
 pub(super) async fn grant_role(
     call: Rpc,
     request: pb::AuthUserGrantRoleRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let done = change(&call, AuthCommand::UserGrantRole { user: request.user, role: request.role })
         .await?;
     Reply::new(&pb::AuthUserGrantRoleResponse { header: Some(call.header(done.revision)) })
@@ -81,7 +84,7 @@ pub(super) async fn grant_role(
 pub(super) async fn revoke_role(
     call: Rpc,
     request: pb::AuthUserRevokeRoleRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let done =
         change(&call, AuthCommand::UserRevokeRole { user: request.name, role: request.role })
             .await?;
@@ -91,7 +94,7 @@ pub(super) async fn revoke_role(
 pub(super) async fn set_homes(
     call: Rpc,
     request: pb::AuthUserSetHomesRequest,
-) -> Result<Reply, Status> {
+) -> Result<Reply, CallError> {
     let homes = request.homes.into_iter().collect::<BTreeSet<_>>();
     let mut kinds = Vec::new();
     for home in &homes {
@@ -99,7 +102,7 @@ pub(super) async fn set_homes(
         if kinds.contains(&data) {
             let text =
                 "a user has at most one home keyspace with etcd keys, and one with Redis data";
-            return Err(Status::invalid_argument(text));
+            return Err(CallError::invalid_argument(text));
         }
         kinds.push(data);
     }
@@ -108,12 +111,14 @@ pub(super) async fn set_homes(
 }
 
 /// Hashes `password`. If the client sent only a hash in base64, returns that.
-async fn hash(call: &Rpc, password: String, hashed: &str) -> Result<Bytes, Status> {
+async fn hash(call: &Rpc, password: String, hashed: &str) -> Result<Bytes, CallError> {
     if !password.is_empty() || hashed.is_empty() {
         return call.server.passwords.hash(password, call.server.address, call.timeout()).await;
     }
     let hash = BASE64.decode(hashed).ok().filter(|hash| is_hash(hash));
     hash.map(Bytes::from).ok_or_else(|| {
-        Status::invalid_argument("etcdserver: the hashed password is not a bcrypt hash in base64")
+        CallError::invalid_argument(
+            "etcdserver: the hashed password is not a bcrypt hash in base64",
+        )
     })
 }

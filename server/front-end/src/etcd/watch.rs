@@ -10,13 +10,12 @@
 use super::convert;
 use crate::client::Client;
 use crate::error;
-use crate::grpc::{Code, Incoming, Messages, Responses, Status, Streamed, decode, encode_into};
+use crate::grpc::{CallError, Code, Incoming, Messages, Responses, Streamed, decode, encode_into};
 use crate::observe::counters::Counters;
 use crate::requests::call::Rpc;
 use crate::server::Server;
 use bytes::BytesMut;
 use quorate_driver::WatchStream;
-use quorate_driver::{AuditEvent, AuditKind};
 use quorate_kv::watch::{EventRef, StreamEnd, WatchMessage, WatchRefusal, WatchRequest, WatchSpec};
 use quorate_kv::{EventKind, KeyRange, Need, Refusal};
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
@@ -38,7 +37,7 @@ const WATCHER_BYTES: usize = 768;
 /// The id in messages that concern no watcher, or all watchers of a stream.
 const NO_WATCHER: i64 = -1;
 
-pub(super) async fn watch(call: Rpc, requests: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn watch(call: Rpc, requests: Messages<Incoming>) -> Result<Streamed, CallError> {
     // Nothing is read yet, but a session's client must not get events that it has already seen.
     call.view(true).await?;
     let stream = call.served.keyspace.watch();
@@ -101,7 +100,7 @@ impl Ranges {
 }
 
 impl Task {
-    async fn run(mut self, responses: &Responses) -> Result<(), Status> {
+    async fn run(mut self, responses: &Responses) -> Result<(), CallError> {
         let mut stopping = self.call.server.stopping();
         let mut leaderless = self.call.served.leadership.leaderless();
         let needs_leader = self.call.options.require_leader;
@@ -125,7 +124,7 @@ impl Task {
         }
     }
 
-    async fn request(&mut self, request: pb::WatchRequest) -> Result<(), Status> {
+    async fn request(&mut self, request: pb::WatchRequest) -> Result<(), CallError> {
         let charge = match &request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self
                 .call
@@ -156,7 +155,7 @@ impl Task {
     }
 
     /// Creates a watcher, if the client may read all of its range now.
-    async fn create(&self, spec: WatchSpec) -> Result<WatchRequest, Status> {
+    async fn create(&self, spec: WatchSpec) -> Result<WatchRequest, CallError> {
         let mut view = self.call.served.keyspace.local_view();
         if view.auth().is_enabled() {
             // Use the newest rules, because another member may have revoked the permission a moment
@@ -166,18 +165,18 @@ impl Task {
         match self.call.permit(&view, &[Need::Anybody, Need::Read(&watched(&spec))]) {
             Ok(()) => Ok(WatchRequest::Create(spec)),
             Err(status) => {
-                let event = || AuditEvent {
-                    outcome: status.message().to_owned(),
-                    ..self.call.audit_event()
-                };
-                self.call.server.handle.audit().record(AuditKind::Refusal, event);
+                self.call.record_denial(&status);
                 denial(&status).map(WatchRequest::Refuse).ok_or(status)
             }
         }
     }
 
     /// Sends a message, together with others that are ready.
-    async fn forward(&mut self, first: WatchMessage, responses: &Responses) -> Result<(), Status> {
+    async fn forward(
+        &mut self,
+        first: WatchMessage,
+        responses: &Responses,
+    ) -> Result<(), CallError> {
         let started = Instant::now();
         // The events are shared with other streams. They are copied only when the client has read
         // the previous message.
@@ -215,7 +214,7 @@ impl Task {
 
     /// Fails if the user may no longer read all ranges. Clients then create their watchers again,
     /// each with its own outcome.
-    fn check_permissions(&mut self) -> Result<(), Status> {
+    fn check_permissions(&mut self) -> Result<(), CallError> {
         let users = self.call.server.default_keyspace().keyspace.local_view();
         let auth = users.auth();
         if !auth.is_enabled() || self.ranges.permitted_at == Some(auth.revision()) {
@@ -234,7 +233,7 @@ impl Task {
         Ok(())
     }
 
-    fn response(&mut self, message: WatchMessage) -> Result<WatchResponse, Status> {
+    fn response(&mut self, message: WatchMessage) -> Result<WatchResponse, CallError> {
         if matches!(message, WatchMessage::Events { .. }) {
             self.check_permissions()?;
         }
@@ -265,18 +264,16 @@ fn watched(spec: &WatchSpec) -> KeyRange {
 }
 
 /// The refusal for a status that ends only one watcher.
-fn denial(status: &Status) -> Option<WatchRefusal> {
+fn denial(status: &CallError) -> Option<WatchRefusal> {
     if status.code() == Code::Unauthenticated {
         return Some(WatchRefusal::InvalidToken);
     }
     let all = [Refusal::PermissionDenied, Refusal::AuthRevisionOld, Refusal::UserNameEmpty];
-    let refusal =
-        all.into_iter().find(|refusal| error::refusal(*refusal).message() == status.message());
-    refusal.map(WatchRefusal::Denied)
+    status.refusal().filter(|refusal| all.contains(refusal)).map(WatchRefusal::Denied)
 }
 
 /// A status as Go formats it. Clients compare this text.
-fn as_text(status: &Status) -> String {
+fn as_text(status: &CallError) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
@@ -352,7 +349,7 @@ fn spec(create: &pb::WatchCreateRequest) -> WatchSpec {
 }
 
 /// The response without its header, and the revision for the header.
-fn response(message: WatchMessage) -> Result<(Revision, WatchResponse), Status> {
+fn response(message: WatchMessage) -> Result<(Revision, WatchResponse), CallError> {
     Ok(match message {
         WatchMessage::Created { id, revision } => {
             (revision, WatchResponse { watch_id: id, created: true, ..WatchResponse::default() })
@@ -415,13 +412,13 @@ fn refused(reason: WatchRefusal) -> WatchResponse {
     }
 }
 
-fn ended(reason: StreamEnd) -> Status {
+fn ended(reason: StreamEnd) -> CallError {
     match reason {
-        StreamEnd::TooManyStreams => Status::new(
+        StreamEnd::TooManyStreams => CallError::new(
             Code::ResourceExhausted,
             "etcdserver: the member has too many watch streams",
         ),
-        StreamEnd::Overrun => Status::new(
+        StreamEnd::Overrun => CallError::new(
             Code::ResourceExhausted,
             "etcdserver: the client consumed more than it was sent",
         ),

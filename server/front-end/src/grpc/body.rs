@@ -1,12 +1,13 @@
 //! Response bodies.
 
-use super::{Code, Status};
+use super::{CallError, Code, Status};
 use crate::client::Open;
 use crate::observe::counters::{Counters, Method};
 use crate::observe::request_trace::RequestTrace;
+use crate::outcome::{self, Outcome, Request};
 use http::{HeaderMap, HeaderValue};
 use http_body::{Frame, SizeHint};
-use quorate_driver::Keyspace;
+use quorate_driver::{Handle, Keyspace};
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -29,7 +30,7 @@ pub enum Body {
     /// The messages of a stream from its task, followed by its status.
     Stream {
         /// Messages with their prefixes; an error is the status.
-        frames: mpsc::Receiver<Result<Bytes, Status>>,
+        frames: mpsc::Receiver<Result<Bytes, CallError>>,
         revoked: Revoked,
         /// Counts the end of the call. Taken when the status was sent.
         handled: Option<Handled>,
@@ -39,7 +40,7 @@ pub enum Body {
 }
 
 /// Completes with the status that ends a stream whose client has lost a right.
-pub type Revoked = Pin<Box<dyn Future<Output = Status> + Send>>;
+pub type Revoked = Pin<Box<dyn Future<Output = CallError> + Send>>;
 
 pub type Generated = Pin<Box<dyn http_body::Body<Data = Bytes, Error = Infallible> + Send>>;
 
@@ -53,8 +54,8 @@ pub struct Handled {
     trace: Option<RequestTrace>,
     /// Counts the call for its client.
     _open: Open,
-    /// The keyspace of a stream.
-    keyspace: Option<Keyspace>,
+    /// The node and the keyspace of a stream.
+    stream: Option<(Handle, Keyspace)>,
 }
 
 impl Handled {
@@ -67,7 +68,7 @@ impl Handled {
             started: Instant::now(),
             trace: None,
             _open: open,
-            keyspace: None,
+            stream: None,
         }
     }
 
@@ -77,19 +78,21 @@ impl Handled {
         self
     }
 
-    pub(crate) fn within(mut self, keyspace: Option<Keyspace>) -> Self {
-        self.keyspace = keyspace;
+    pub(crate) fn within(mut self, handle: &Handle, keyspace: Option<Keyspace>) -> Self {
+        self.stream = keyspace.map(|keyspace| (handle.clone(), keyspace));
         self
     }
 
-    /// Counts the error that ends a stream, if it has a declared cause. Most streams end because of
-    /// their clients.
-    fn count_error(&self, status: &Status) {
-        if let Some((keyspace, cause)) =
-            self.keyspace.as_ref().zip(crate::observe::blame::declared(status))
+    /// Ends a stream. Most errors of streams come from their clients, so only one with a declared
+    /// cause is recorded.
+    fn end_stream(self, result: &Result<(), CallError>) {
+        if let (Some((handle, keyspace)), Err(error)) = (&self.stream, result)
+            && error.has_declared_cause()
         {
-            keyspace.count_errors(self.method.name(), cause, 1, status.message());
+            let request = Request::new(handle, self.method.name(), Some(keyspace));
+            outcome::record(request, Outcome::Failed(&error.failure()));
         }
+        self.with(result.as_ref().map_or_else(CallError::code, |()| Code::Ok));
     }
 
     pub fn with(mut self, code: Code) {
@@ -117,10 +120,10 @@ pub(crate) fn ok_trailers() -> HeaderMap {
     trailers
 }
 
-fn trailers(status: Result<(), Status>) -> HeaderMap {
+fn trailers(status: Result<(), CallError>) -> HeaderMap {
     let Err(status) = status else { return ok_trailers() };
     let mut trailers = HeaderMap::new();
-    write_status(&status, &mut trailers);
+    write_status(&status.into(), &mut trailers);
     trailers
 }
 
@@ -133,10 +136,10 @@ pub(crate) fn write_status(status: &Status, headers: &mut HeaderMap) {
 }
 
 fn poll_next(
-    frames: &mut mpsc::Receiver<Result<Bytes, Status>>,
+    frames: &mut mpsc::Receiver<Result<Bytes, CallError>>,
     revoked: &mut Revoked,
     context: &mut Context<'_>,
-) -> Poll<Option<Result<Bytes, Status>>> {
+) -> Poll<Option<Result<Bytes, CallError>>> {
     match revoked.as_mut().poll(context) {
         Poll::Ready(status) => Poll::Ready(Some(Err(status))),
         Poll::Pending => frames.poll_recv(context),
@@ -167,12 +170,7 @@ impl http_body::Body for Body {
                     end => {
                         let status = end.map_or(Ok(()), |end| end.map(drop));
                         if let Some(handled) = handled.take() {
-                            status
-                                .as_ref()
-                                .err()
-                                .into_iter()
-                                .for_each(|status| handled.count_error(status));
-                            handled.with(status.as_ref().map_or_else(Status::code, |()| Code::Ok));
+                            handled.end_stream(&status);
                         }
                         Some(Frame::trailers(trailers(status)))
                     }

@@ -1,7 +1,6 @@
 //! The prefix of each message: `compressed u8 | length u32 BE | message`.
 
 use super::Status;
-use crate::observe::blame::declare;
 use bytes::{BufMut, BytesMut};
 use prost::Message;
 use quorate_node::RefusalCause;
@@ -12,7 +11,7 @@ pub const PREFIX_LEN_BYTES: usize = 5;
 const MESSAGE_MAX_LEN_BYTES: usize = i32::MAX as usize;
 
 /// Encodes a message with its prefix, in a buffer of exactly the right length.
-pub fn encode(message: &impl Message) -> Result<Bytes, Status> {
+pub fn encode(message: &impl Message) -> Result<Bytes, CallError> {
     let mut out = BytesMut::new();
     encode_into(message, &mut out)?;
     Ok(out.freeze())
@@ -23,11 +22,11 @@ pub fn encode(message: &impl Message) -> Result<Bytes, Status> {
 /// # Errors
 /// `Internal` if the message is too long for any client. This leaves open whether a write was
 /// applied. Nothing was appended.
-pub(crate) fn encode_into(message: &impl Message, out: &mut BytesMut) -> Result<(), Status> {
+pub(crate) fn encode_into(message: &impl Message, out: &mut BytesMut) -> Result<(), CallError> {
     let len_bytes = message.encoded_len();
     if len_bytes > MESSAGE_MAX_LEN_BYTES {
         let text = format!("the response is too large ({len_bytes} bytes): read it in parts");
-        return Err(Status::internal(text));
+        return Err(CallError::internal(text));
     }
     out.reserve(PREFIX_LEN_BYTES + len_bytes);
     out.put_u8(0);
@@ -37,11 +36,9 @@ pub(crate) fn encode_into(message: &impl Message, out: &mut BytesMut) -> Result<
 }
 
 /// Reads one message.
-pub fn decode<Q: Message + Default>(bytes: Bytes) -> Result<Q, Status> {
+pub fn decode<Q: Message + Default>(bytes: Bytes) -> Result<Q, CallError> {
     Q::decode(bytes).map_err(|error| {
-        declare(
-            RefusalCause::Client,
-            Status::internal(format!("grpc: error unmarshalling request: {error}")),
-        )
+        CallError::internal(format!("grpc: error unmarshalling request: {error}"))
+            .caused_by(RefusalCause::Client)
     })
 }

@@ -13,15 +13,15 @@ use std::io::Read;
 ///
 /// # Errors
 /// The status for the client, as in etcd.
-pub(super) fn check_encoding(encoding: Option<&HeaderValue>) -> Result<(), Status> {
+pub(super) fn check_encoding(encoding: Option<&HeaderValue>) -> Result<(), CallError> {
     match encoding {
         Some(encoding) if encoding == "gzip" => Ok(()),
         Some(encoding) if encoding != "identity" => {
             let text =
                 format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}");
-            Err(Status::unimplemented(text))
+            Err(CallError::unimplemented(text))
         }
-        _ => Err(Status::internal("grpc: compressed flag set with identity or empty encoding")),
+        _ => Err(CallError::internal("grpc: compressed flag set with identity or empty encoding")),
     }
 }
 
@@ -34,13 +34,13 @@ pub(super) fn declared_len_bytes(compressed: &[u8]) -> usize {
 ///
 /// # Errors
 /// `Internal` if it is damaged or does not have its declared length.
-pub(super) fn decompress(compressed: &[u8]) -> Result<Bytes, Status> {
+pub(super) fn decompress(compressed: &[u8]) -> Result<Bytes, CallError> {
     let len_bytes = declared_len_bytes(compressed);
     let mut message = Vec::with_capacity(len_bytes);
     let read = GzDecoder::new(compressed).take(len_bytes as u64 + 1).read_to_end(&mut message);
     if read.is_ok_and(|read| read == len_bytes) {
         Ok(message.into())
     } else {
-        Err(Status::internal("grpc: failed to decompress the received message"))
+        Err(CallError::internal("grpc: failed to decompress the received message"))
     }
 }

@@ -11,21 +11,21 @@ pub enum Incoming {
     /// From the client's connection.
     Connection(crate::unread_input::ClientBody),
     /// A converted body. Its `size_hint` is at least the memory of the message that it has begun.
-    Converted(Pin<Box<dyn Body<Data = Bytes, Error = Status> + Send + Sync>>),
+    Converted(Pin<Box<dyn Body<Data = Bytes, Error = CallError> + Send + Sync>>),
 }
 
 impl Body for Incoming {
     type Data = Bytes;
-    type Error = Status;
+    type Error = CallError;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
         match self.get_mut() {
             Incoming::Connection(body) => {
                 let frame = Pin::new(body).poll_frame(context);
-                frame.map_err(|_| Status::cancelled("context canceled"))
+                frame.map_err(|_| CallError::cancelled("context canceled"))
             }
             Incoming::Converted(body) => body.as_mut().poll_frame(context),
         }

@@ -5,7 +5,7 @@
 //! short.
 
 use super::frame::PREFIX_LEN_BYTES;
-use super::{Status, gzip};
+use super::{CallError, gzip};
 use crate::budget::{Inbox, Permit, SHORT_LEN_BYTES};
 use bytes::{Buf, BytesMut};
 use http::{HeaderMap, HeaderValue};
@@ -40,7 +40,7 @@ pub struct Messages<B> {
     is_due: bool,
 }
 
-impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
+impl<B: Body<Data = Bytes, Error = CallError> + Unpin> Messages<B> {
     /// Messages of at most `limit_len_bytes` each.
     pub fn new(body: B, limit_len_bytes: usize) -> Self {
         Messages {
@@ -73,7 +73,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
 
     /// The next message; `None` after the client's last one. This is cancel-safe. The memory of the
     /// message before it is free again.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, CallError> {
         if self.begun_len_bytes()? == 0 {
             self.permit = None;
         }
@@ -101,7 +101,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
             };
             match frame {
                 None if self.partial.is_empty() => return Ok(None),
-                None => return Err(Status::internal("the request ends within a message")),
+                None => return Err(CallError::internal("the request ends within a message")),
                 Some(Err(status)) => return Err(status),
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
@@ -114,16 +114,16 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
     }
 
     /// The single message of a unary call.
-    pub async fn only(&mut self) -> Result<Bytes, Status> {
+    pub async fn only(&mut self) -> Result<Bytes, CallError> {
         self.is_due = true;
         let message = self
             .next()
             .await?
-            .ok_or_else(|| Status::internal("the request contains no message"))?;
+            .ok_or_else(|| CallError::internal("the request contains no message"))?;
         self.is_due = false;
         let permit = self.permit.take();
         if !self.body.is_end_stream() && self.next().await?.is_some() {
-            return Err(Status::internal("the request contains more than one message"));
+            return Err(CallError::internal("the request contains more than one message"));
         }
         self.permit = permit;
         Ok(message)
@@ -143,12 +143,12 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
     }
 
     /// The next frame, if it has arrived.
-    async fn frame_at_once(&mut self) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    async fn frame_at_once(&mut self) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
         poll_fn(|context| Poll::Ready(Pin::new(&mut self.body).poll_frame(context))).await
     }
 
     /// Waits for the memory of a message that has not arrived completely.
-    async fn reserve(&mut self) -> Result<(), Status> {
+    async fn reserve(&mut self) -> Result<(), CallError> {
         let len_bytes = match self.begun_len_bytes()? {
             0 if self.is_due => UNKNOWN_LEN_BYTES,
             0 => return Ok(()),
@@ -163,7 +163,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
     }
 
     /// The memory for the message that has begun, as far as it is known; 0 between messages.
-    fn begun_len_bytes(&self) -> Result<usize, Status> {
+    fn begun_len_bytes(&self) -> Result<usize, CallError> {
         if let Some(compressed) = &self.compressed {
             return self.allowed(gzip::declared_len_bytes(compressed));
         }
@@ -180,7 +180,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
 
     /// Takes a complete message from the received data, and whether it is compressed; otherwise
     /// leaves `chunk` empty.
-    fn take(&mut self) -> Result<Option<(bool, Bytes)>, Status> {
+    fn take(&mut self) -> Result<Option<(bool, Bytes)>, CallError> {
         if self.partial.is_empty()
             && let Some(len_bytes) = self.message_len_bytes(&self.chunk)?
             && self.chunk.len() >= PREFIX_LEN_BYTES + len_bytes
@@ -212,7 +212,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
     }
 
     /// The length of the message at `start`, if its prefix is complete.
-    fn message_len_bytes(&self, start: &[u8]) -> Result<Option<usize>, Status> {
+    fn message_len_bytes(&self, start: &[u8]) -> Result<Option<usize>, CallError> {
         let Some((prefix, _)) = start.split_first_chunk::<PREFIX_LEN_BYTES>() else {
             return Ok(None);
         };
@@ -224,11 +224,11 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
     }
 
     /// Rejects messages that are too long.
-    fn allowed(&self, len_bytes: usize) -> Result<usize, Status> {
+    fn allowed(&self, len_bytes: usize) -> Result<usize, CallError> {
         let limit = self.limit_len_bytes;
         if len_bytes > limit {
             let text = format!("grpc: received message larger than max ({len_bytes} vs. {limit})");
-            return Err(Status::resource_exhausted(text));
+            return Err(CallError::resource_exhausted(text));
         }
         Ok(len_bytes)
     }
@@ -240,7 +240,7 @@ mod tests {
     use crate::budget::Requests;
     use crate::client::ClientId;
     use crate::connections::Connection;
-    use crate::grpc::{Code, Status};
+    use crate::grpc::{CallError, Code};
     use flate2::Compression;
     use flate2::write::GzEncoder;
     use http::{HeaderMap, HeaderValue};
@@ -257,11 +257,11 @@ mod tests {
 
     impl http_body::Body for Chunks {
         type Data = Bytes;
-        type Error = Status;
+        type Error = CallError;
         fn poll_frame(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
-        ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        ) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
             Poll::Ready(self.0.pop_front().map(|chunk| Ok(Frame::data(chunk))))
         }
     }
@@ -295,11 +295,11 @@ mod tests {
 
     impl http_body::Body for Unfinished {
         type Data = Bytes;
-        type Error = Status;
+        type Error = CallError;
         fn poll_frame(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
-        ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        ) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
             self.0.take().map_or(Poll::Pending, |chunk| Poll::Ready(Some(Ok(Frame::data(chunk)))))
         }
     }

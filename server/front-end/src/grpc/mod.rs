@@ -27,4 +27,5 @@ pub use reply::Reply;
 pub(crate) use reply::{Responses, Streamed};
 pub use timeout::timeout;
 
+pub use crate::call_error::CallError;
 pub use tonic::{Code, Status};

@@ -2,7 +2,7 @@
 
 use super::body::{Handled, Revoked};
 use super::frame::encode;
-use super::{Body, Status};
+use super::{Body, CallError};
 use crate::budget::{Outbox, Permit};
 use http::HeaderValue;
 use prost::Message;
@@ -30,7 +30,7 @@ impl Reply {
     ///
     /// # Errors
     /// As [`encode`].
-    pub fn new(message: &impl Message) -> Result<Self, Status> {
+    pub fn new(message: &impl Message) -> Result<Self, CallError> {
         Ok(Reply { frame: encode(message)?, session: None, write_session: None, permit: None })
     }
 }
@@ -43,7 +43,7 @@ impl Reply {
 /// other streams are copied late.
 #[derive(Clone)]
 pub(crate) struct Responses {
-    frames: mpsc::Sender<Result<Bytes, Status>>,
+    frames: mpsc::Sender<Result<Bytes, CallError>>,
     turn: Arc<Semaphore>,
     outbox: Outbox,
 }
@@ -72,7 +72,7 @@ impl Responses {
     }
 
     /// Reserves memory and sends a message, or ends the stream with a status.
-    pub async fn send(&self, message: Result<Bytes, Status>) -> Result<(), Gone> {
+    pub async fn send(&self, message: Result<Bytes, CallError>) -> Result<(), Gone> {
         match message {
             Ok(frame) => self.send_in(self.capacity(frame.len()).await?, frame).await,
             Err(status) => self.frames.send(Err(status)).await.map_err(|_| Gone),
@@ -92,14 +92,14 @@ impl Responses {
 /// An accepted stream.
 pub(crate) struct Streamed {
     revoked: Revoked,
-    frames: mpsc::Receiver<Result<Bytes, Status>>,
+    frames: mpsc::Receiver<Result<Bytes, CallError>>,
 }
 
 impl Streamed {
     /// Both ends of a stream's responses. It ends when its right is `revoked`.
     pub fn channel(
         outbox: Outbox,
-        revoked: impl Future<Output = Status> + Send + 'static,
+        revoked: impl Future<Output = CallError> + Send + 'static,
     ) -> (Responses, Streamed) {
         let (frames, received) = mpsc::channel(STREAM_QUEUE_LEN);
         (

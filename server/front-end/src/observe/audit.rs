@@ -3,11 +3,13 @@
 //! **Invariant:** an event contains names only. The error of a Redis command can repeat a value, so
 //! only its code is recorded.
 
+use crate::failure::{Failure, audited_code};
 use quorate_driver::{AuditEvent, AuditKind, Handle, audit_name};
 use quorate_kv::{Access, AuthCommand, Command, KeyRange, Operation, TxnRequest};
 use quorate_membership::MemberCommand;
 use quorate_node::declaration::Audit;
 use quorate_redis_data::Group;
+use quorate_redis_server::ReplyCode;
 use quorate_resp::Reply;
 
 pub const OK: &str = "ok";
@@ -29,6 +31,11 @@ impl Pending {
     pub fn end(mut self, outcome: Option<String>) {
         let event = self.event.take().zip(outcome);
         self.event = event.map(|((kind, event), outcome)| (kind, AuditEvent { outcome, ..event }));
+    }
+
+    /// Ends it with a failure. A denial has its line among the refusals instead.
+    pub(crate) fn fail(self, failure: &Failure) {
+        self.end((!failure.cause.is_denial()).then(|| failure.audit_outcome()));
     }
 }
 
@@ -183,28 +190,9 @@ pub(crate) fn of_command(
 
 /// `ok`, or the code of an error.
 pub(crate) fn outcome_of(reply: &Reply) -> String {
-    let Reply::Error(text) = reply else { return OK.to_owned() };
-    // A script chooses its own error.
-    let known = [
-        "NOPERM",
-        "NOAUTH",
-        "WRONGPASS",
-        "WRONGTYPE",
-        "OOM",
-        "QUOTA",
-        "READONLY",
-        "TRYAGAIN",
-        "CLUSTERDOWN",
-        "UNKNOWN",
-    ];
-    known.into_iter().find(|code| text.starts_with(code.as_bytes())).unwrap_or("ERR").to_owned()
+    if reply.is_error() { audited_code(ReplyCode::of(reply)) } else { OK }.to_owned()
 }
 
-/// Marks an HTTP response whose refusal is in the log already.
+/// Marks an HTTP response whose Redis session has recorded its outcome already.
 #[derive(Clone, Copy, Debug)]
 pub struct Recorded;
-
-/// The key of a refused write. It is the source of its status, which no client sees.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct DeniedKey(pub String);

@@ -19,11 +19,13 @@ mod summary;
 mod waiting;
 
 use crate::access::Principal;
+use crate::failure::Failure;
+use crate::outcome::{self, Outcome};
 use crate::passwords::Passwords;
 use quorate_consensus::raft;
 use quorate_driver::{BackupFailure, Handle, Keyspace};
 use quorate_node::declaration::{DATABASES_MAX, Data, Durability, Level};
-use quorate_node::{RedisStatus, RefusalCause, ShardStatus};
+use quorate_node::{RedisStatus, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::rdb::Flavor;
 use quorate_redis_data::{
@@ -309,7 +311,7 @@ impl RedisSession {
             && let Some(keyspace) =
                 self.databases.get(database).filter(|keyspace| !evicts(keyspace))
         {
-            keyspace.count_errors("other", RefusalCause::Memory, 1, ResourceLimit::Memory.reason());
+            record_out_of_memory(&self.store.handle, keyspace);
             return ResourceLimit::Memory.refusal();
         }
         match self.execute(request(commands)).await {
@@ -318,6 +320,12 @@ impl RedisSession {
             Err(failure) => failure.reply(),
         }
     }
+}
+
+/// Records a command that was refused before it reached its session.
+fn record_out_of_memory(handle: &Handle, keyspace: &Keyspace) {
+    let request = outcome::Request::new(handle, "other", Some(keyspace));
+    outcome::record(request, Outcome::Failed(&Failure::out_of_memory()));
 }
 
 impl Store for RedisStore {
@@ -372,21 +380,12 @@ impl Store for RedisStore {
     }
 
     fn on_out_of_memory(&self, database: u16) {
-        self.shown(database).count_errors(
-            "other",
-            RefusalCause::Memory,
-            1,
-            ResourceLimit::Memory.reason(),
-        );
+        record_out_of_memory(&self.inner.handle, &self.shown(database));
     }
 
     fn on_too_many_clients(&self) {
-        self.shown(0).count_errors(
-            "connect",
-            RefusalCause::Connections,
-            1,
-            "ERR max number of clients reached",
-        );
+        let quote = "ERR max number of clients reached";
+        outcome::record_refused_connection(&self.inner.handle, &self.shown(0), quote);
     }
 
     fn broker<T>(&self, read: impl FnOnce(&Broker) -> T) -> T {

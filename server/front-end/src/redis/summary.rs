@@ -1,10 +1,8 @@
 //! What a session keeps of a request until its response is counted. The shards take the request
 //! itself.
 
-use crate::observe::blame;
-use quorate_node::RefusalCause;
 use quorate_redis_data::{Command, Request, Spec};
-use quorate_redis_server::{CommandFailure, SLOW_ARGUMENTS_MAX};
+use quorate_redis_server::SLOW_ARGUMENTS_MAX;
 use quorate_types::Bytes;
 use std::time::Duration;
 
@@ -18,6 +16,8 @@ pub(super) struct Label {
     pub database: u16,
     pub is_read: bool,
     pub runs_script: bool,
+    /// Whether it has failed, and was recorded before its failure became a reply.
+    pub is_recorded: bool,
 }
 
 #[derive(Default)]
@@ -36,18 +36,25 @@ pub(super) struct RequestSummary {
     /// `None` for a blocking command.
     pub took: Option<Duration>,
     pub executed: Duration,
-    /// The different failures that have become replies, with their texts.
-    failures: Vec<(CommandFailure, String)>,
+    /// The position in `labels` of the commands that are being executed. A pipeline can consist of
+    /// several parts.
+    pub part_start: usize,
 }
 
 impl Label {
+    /// A request that is no data command.
+    pub fn named(command: &'static str, database: u16) -> Label {
+        Label { command, database, is_read: true, runs_script: false, is_recorded: false }
+    }
+
     #[inline]
-    fn of(command: &Command) -> Label {
+    pub fn of(command: &Command) -> Label {
         Label {
             command: command.spec().name,
             database: command.database(),
             is_read: command.spec().is_read(),
             runs_script: command.runs_script(),
+            is_recorded: false,
         }
     }
 }
@@ -70,12 +77,12 @@ impl RequestSummary {
                 is_read: request.is_read(),
                 ..Label::of(main)
             })),
-            Request::Watch(keys) => self.labels.extend(keys.first().map(|(database, _)| Label {
-                command: "watch",
-                database: *database,
-                is_read: true,
-                runs_script: false,
-            })),
+            Request::Watch(keys) => {
+                if let Some((database, key)) = keys.first() {
+                    self.labels.push(Label::named("watch", *database));
+                    self.key = Some(key.clone());
+                }
+            }
             Request::Requeue { .. } => {}
         }
         if let Some(main) = main {
@@ -93,25 +100,17 @@ impl RequestSummary {
         self.labels.clear();
         self.labels.shrink_to(KEPT_MAX);
         self.arguments.clear();
-        self.failures.clear();
+        self.part_start = 0;
         self.main = None;
         self.key = None;
         self.took = None;
         self.executed = Duration::ZERO;
     }
 
-    /// This failure becomes the reply to one of the commands.
-    pub fn note_failure(&mut self, failure: CommandFailure) {
-        if self.failures.iter().all(|(known, _)| *known != failure) {
-            self.failures.push((failure, failure.to_string()));
-        }
-    }
-
-    /// The cause of an error reply, and a text without data of clients.
-    pub fn blame<'a>(&self, label: Label, error: &'a str) -> (RefusalCause, &'a str) {
-        match self.failures.iter().find(|(_, text)| text == error) {
-            Some((failure, _)) => (blame::of_failure(*failure), error),
-            None => blame::of_reply(error, label.runs_script),
-        }
+    /// The label of a reply whose failure is recorded now. `None` if it was recorded before.
+    pub fn take_label(&mut self, position: usize) -> Option<Label> {
+        let label = self.labels.get_mut(position).filter(|label| !label.is_recorded)?;
+        label.is_recorded = true;
+        Some(*label)
     }
 }

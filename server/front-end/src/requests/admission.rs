@@ -15,8 +15,8 @@
 //! CVE-2026-33413.
 
 use crate::access::{Principal, Proof, Right, rights, scope};
+use crate::call_error::CallError;
 use crate::error;
-use crate::observe::blame::declare;
 use crate::observe::counters::Method;
 use crate::requests::call::{KEYSPACE, Rpc};
 use crate::requests::credentials;
@@ -28,7 +28,6 @@ use quorate_kv::{User, View};
 use quorate_node::RefusalCause;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 use std::sync::Arc;
-use tonic::Status;
 
 /// Reads a call's metadata, and authenticates and admits its client. `exchange` gets the client
 /// even if it is refused.
@@ -40,7 +39,7 @@ pub(crate) async fn authorize(
     method: Method,
     request: &Parts,
     exchange: &mut Exchange,
-) -> Result<Rpc, Status> {
+) -> Result<Rpc, CallError> {
     // A thread that only serves reads may never be about to sleep.
     quorate_driver::help_if_overdue(std::time::Instant::now());
     let mut call = Rpc::read(server, method, &request.headers, exchange.principal.clone())?;
@@ -67,7 +66,7 @@ async fn authenticate(
     method: Method,
     request: &Parts,
     users: &mut Arc<View>,
-) -> Result<Principal, Status> {
+) -> Result<Principal, CallError> {
     // The member that issued the token may know newer users and roles than this one.
     let hint = credentials::token(&request.headers)
         .and_then(|token| call.server.tokens.revision_hint(token));
@@ -100,7 +99,7 @@ async fn admit(
     method: Method,
     headers: &HeaderMap,
     users: &View,
-) -> Result<(), Status> {
+) -> Result<(), CallError> {
     let user = call.principal.user(users.auth());
     call.is_tenant = user.is_some_and(User::is_tenant);
     let named = headers.get(KEYSPACE).map(|name| String::from_utf8_lossy(name.as_bytes()));
@@ -128,13 +127,13 @@ async fn admit(
         if call.server.handle.keyspace(name).is_none() {
             sync_catalog(call).await?;
         }
-        call.enter(name).map_err(|status| declare(RefusalCause::NoKeyspace, status))?;
+        call.enter(name).map_err(|status| status.caused_by(RefusalCause::NoKeyspace))?;
     }
     Ok(())
 }
 
 /// A keyspace may be newer than the catalog of this node.
-async fn sync_catalog(call: &Rpc) -> Result<(), Status> {
+async fn sync_catalog(call: &Rpc) -> Result<(), CallError> {
     Box::pin(call.server.handle.sync_catalog())
         .await
         .map(drop)
@@ -142,7 +141,7 @@ async fn sync_catalog(call: &Rpc) -> Result<(), Status> {
 }
 
 /// The home keyspace of a user that has etcd keys.
-async fn home<'a>(call: &Rpc, user: &'a User) -> Result<&'a str, Status> {
+async fn home<'a>(call: &Rpc, user: &'a User) -> Result<&'a str, CallError> {
     let find = || {
         let keyspaces = call.server.keyspaces();
         user.homes.iter().find(|name| keyspaces.contains_key(*name)).map(String::as_str)
@@ -153,6 +152,6 @@ async fn home<'a>(call: &Rpc, user: &'a User) -> Result<&'a str, Status> {
     }
     find().ok_or_else(|| {
         let text = "this user has no home keyspace with etcd keys, or it was deleted: `quorate user show` shows the homes";
-        declare(RefusalCause::NoKeyspace, Status::failed_precondition(text))
+        CallError::failed_precondition(text).caused_by(RefusalCause::NoKeyspace)
     })
 }

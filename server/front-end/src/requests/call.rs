@@ -10,16 +10,16 @@
 use crate::access::{self, Principal, Proof, Right, rights};
 use crate::budget::Permit;
 use crate::error;
-use crate::grpc::{Reply, Status, timeout};
+use crate::grpc::{CallError, Reply, timeout};
 use crate::metadata::member_option::{self, MemberOption};
 use crate::metadata::numbered::{self, Numbered};
 use crate::metadata::session::{self, Seen};
 use crate::metadata::staleness;
 use crate::observe::audit;
-use crate::observe::blame::declare;
 use crate::observe::counters::Method;
 use crate::observe::request_trace::Steps;
 use crate::options::WRITE_OVERHEAD_LEN_BYTES;
+use crate::outcome;
 use crate::requests::large_requests::{MemoryWaiter, Reading, SMALL, memory_len_bytes};
 use crate::server::{Served, Server};
 use http::{HeaderMap, HeaderValue};
@@ -108,7 +108,7 @@ impl Rpc {
         method: Method,
         headers: &HeaderMap,
         principal: Principal,
-    ) -> Result<Self, Status> {
+    ) -> Result<Self, CallError> {
         let served = server.default_keyspace().clone();
         if headers
             .get(API_VERSION)
@@ -121,11 +121,11 @@ impl Rpc {
             .get(session::HEADER)
             .map(|token| Seen::decode(token.as_bytes(), server.handle.cluster_id()));
         let session =
-            session.transpose().map_err(|bad| Status::invalid_argument(bad.to_string()))?;
-        let max_staleness = staleness::requested(headers).map_err(Status::invalid_argument)?;
+            session.transpose().map_err(|bad| CallError::invalid_argument(bad.to_string()))?;
+        let max_staleness = staleness::requested(headers).map_err(CallError::invalid_argument)?;
         let numbered = headers.get(numbered::HEADER).map(|value| {
             Numbered::parse(value.as_bytes()).ok_or_else(|| {
-                Status::invalid_argument(format!(
+                CallError::invalid_argument(format!(
                     "{}: {value:?} must be \"open\", SESSION/close or SESSION/NUMBER/ACKNOWLEDGED",
                     numbered::HEADER
                 ))
@@ -166,7 +166,7 @@ impl Rpc {
     }
 
     /// Selects the keyspace of the call, which the caller may use.
-    pub fn enter(&mut self, name: &str) -> Result<(), Status> {
+    pub fn enter(&mut self, name: &str) -> Result<(), CallError> {
         if let Some(served) = self.server.keyspaces().get(name) {
             self.served = served.clone();
             return Ok(());
@@ -175,25 +175,25 @@ impl Rpc {
             self.server.handle.keyspace(name).filter(|keyspace| keyspace.data() == Data::Redis);
         match self.redis_keyspace {
             Some(_) if self.method == Method::Snapshot => Ok(()),
-            Some(_) => Err(Status::failed_precondition(format!(
+            Some(_) => Err(CallError::failed_precondition(format!(
                 "keyspace {name:?} contains Redis data: use the Redis protocol, or HTTP (/v1/keyspaces/NAME/keys/KEY)"
             ))),
             None if self.is_tenant => {
-                Err(Status::not_found(format!("there is no keyspace {name:?}")))
+                Err(CallError::not_found(format!("there is no keyspace {name:?}")))
             }
             None => {
                 let declarations = self.server.handle.declarations();
                 let declared: Vec<&str> =
                     declarations.iter().map(|declared| declared.name.as_str()).collect();
                 let declared = declared.join(", ");
-                Err(Status::not_found(format!(
+                Err(CallError::not_found(format!(
                     "there is no keyspace {name:?}; the declared ones are {declared}"
                 )))
             }
         }
     }
 
-    pub(crate) fn read_level(&mut self, headers: &HeaderMap) -> Result<(), Status> {
+    pub(crate) fn read_level(&mut self, headers: &HeaderMap) -> Result<(), CallError> {
         self.level = level(&self.served, headers.get(CONSISTENCY))?;
         Ok(())
     }
@@ -209,7 +209,7 @@ impl Rpc {
     }
 
     /// Counts the call and its connection for the quotas of its keyspace.
-    pub(crate) async fn check_quotas(&self) -> Result<(), Status> {
+    pub(crate) async fn check_quotas(&self) -> Result<(), CallError> {
         if self.method.is_about_cluster() || rights::of(self.method) == Right::Open {
             return Ok(());
         }
@@ -223,7 +223,7 @@ impl Rpc {
         };
         let Err(quota) = admitted else { return Ok(()) };
         Box::pin(self.keyspace().pace_refusal(1)).await;
-        Err(declare(RefusalCause::Quota, Status::resource_exhausted(quota.to_string())))
+        Err(CallError::resource_exhausted(quota.to_string()).caused_by(RefusalCause::Quota))
     }
 
     /// What the audit log says about this call.
@@ -234,6 +234,16 @@ impl Rpc {
         }
     }
 
+    /// Records the denial of a request within a stream. The stream has counted when it opened.
+    pub(crate) fn record_denial(&self, error: &CallError) {
+        let request = outcome::Request {
+            principal: Some(&self.principal),
+            keyspace_name: Some(self.keyspace().name().as_bytes()),
+            ..outcome::Request::new(&self.server.handle, self.method.name(), None)
+        };
+        outcome::record(request, outcome::Outcome::Failed(&error.failure()));
+    }
+
     /// Records that an operation on a whole keyspace begins.
     pub(crate) fn audit_start(&self) {
         let event = || AuditEvent { outcome: "started".to_owned(), ..self.audit_event() };
@@ -242,7 +252,7 @@ impl Rpc {
 
     /// Waits for a leader if the call needs one: this member may have just started, or an election
     /// is in progress.
-    pub(crate) async fn await_leader(&self) -> Result<(), Status> {
+    pub(crate) async fn await_leader(&self) -> Result<(), CallError> {
         if !self.options.require_leader || self.served.has_leader() {
             return Ok(());
         }
@@ -250,7 +260,7 @@ impl Rpc {
         if known == Ok(true) {
             Ok(())
         } else {
-            Err(declare(RefusalCause::NoLeader, error::no_leader()))
+            Err(error::no_leader().caused_by(RefusalCause::NoLeader))
         }
     }
 
@@ -280,7 +290,7 @@ impl Rpc {
 
     /// Checks the caller's permissions for a response that is made from `view`. Only the default
     /// keyspace has users, so the others use this node's copy of it.
-    pub fn permit(&self, view: &View, needs: &[Need<'_>]) -> Result<(), Status> {
+    pub fn permit(&self, view: &View, needs: &[Need<'_>]) -> Result<(), CallError> {
         let users = (!self.is_of_default_keyspace())
             .then(|| self.server.default_keyspace().keyspace.local_view());
         let auth = users.as_deref().unwrap_or(view).auth();
@@ -289,7 +299,7 @@ impl Rpc {
     }
 
     /// Checks the right for the method again, after the call has waited.
-    pub(crate) fn check_right(&self) -> Result<(), Status> {
+    pub(crate) fn check_right(&self) -> Result<(), CallError> {
         match rights::of(self.method) {
             Right::Open => Ok(()),
             right => self.permit(&self.served.keyspace.local_view(), right.needs()),
@@ -301,7 +311,7 @@ impl Rpc {
     pub(crate) fn revoked(
         &self,
         reads: Option<KeyRange>,
-    ) -> impl Future<Output = Status> + Send + use<> {
+    ) -> impl Future<Output = CallError> + Send + use<> {
         let right = rights::of(self.method);
         let has_nothing_to_lose =
             right == Right::Open || matches!(self.principal.proof, Proof::InvalidToken);
@@ -331,7 +341,7 @@ impl Rpc {
 
     /// Checks the permissions for a write. The default keyspace does that itself, when it applies
     /// the write.
-    async fn permit_write(&self, command: &Command) -> Result<(), Status> {
+    async fn permit_write(&self, command: &Command) -> Result<(), CallError> {
         if self.is_of_default_keyspace() || self.is_cleaning_up {
             return Ok(());
         }
@@ -373,7 +383,7 @@ impl Rpc {
     }
 
     /// A state to read from, as fresh as the call needs.
-    pub async fn view(&self, serializable: bool) -> Result<Arc<View>, Status> {
+    pub async fn view(&self, serializable: bool) -> Result<Arc<View>, CallError> {
         // With a weaker level than the keyspace's, the current state is sufficient.
         let is_as_declared = !serializable && self.level == self.served.keyspace.level();
         let declared = self.served.keyspace.max_staleness().filter(|_| is_as_declared);
@@ -393,7 +403,7 @@ impl Rpc {
     }
 
     /// Executes a write. Everything that does not depend on the state is checked before.
-    pub async fn execute(&self, command: Command) -> Result<WriteOutcome, Status> {
+    pub async fn execute(&self, command: Command) -> Result<WriteOutcome, CallError> {
         if self.request_len_bytes > self.server.options.max_request_len_bytes {
             return Err(error::refusal(Refusal::TooLarge));
         }
@@ -405,7 +415,7 @@ impl Rpc {
             Some(Numbered::Open | Numbered::Close(_)) => {
                 let text =
                     format!("{}: open or close a session with a Status request", numbered::HEADER);
-                return Err(Status::invalid_argument(text));
+                return Err(CallError::invalid_argument(text));
             }
         };
         let audited = audit::of_write(&command, self.served.keyspace.declaration().audit).map(
@@ -417,17 +427,16 @@ impl Rpc {
                 ))
             },
         );
+
+        // Only the key of a known user goes to the audit log.
         let key = self.principal.name().and_then(|_| first_key(&command).cloned());
-        let mut done = self.propose(command, session).await;
-        if let (Err(status), Some(key)) = (&mut done, key) {
-            status.set_source(Arc::new(audit::DeniedKey(quorate_driver::audit_name(&key))));
+        let done = self.propose(command, session).await.map_err(|error| error.with_key(key));
+        match (audited, &done) {
+            (Some(audited), Ok(_)) => audited.end(Some(audit::OK.to_owned())),
+            (Some(audited), Err(error)) => audited.fail(&error.failure()),
+            (None, _) => {}
         }
-        if let Some(audited) = audited {
-            audited.end(match &done {
-                Ok(_) => Some(audit::OK.to_owned()),
-                Err(status) => (!error::is_denial(status)).then(|| status.message().to_owned()),
-            });
-        }
+
         let done = done?;
         if done.outcome == Outcome::DoneBefore {
             return Err(error::response_not_kept(done.revision));
@@ -436,7 +445,7 @@ impl Rpc {
     }
 
     /// Opens a session for numbered writes, if the call requests one.
-    pub(crate) async fn open_write_session(&self) -> Result<Option<SessionId>, Status> {
+    pub(crate) async fn open_write_session(&self) -> Result<Option<SessionId>, CallError> {
         if self.numbered != Some(Numbered::Open) {
             return Ok(None);
         }
@@ -447,7 +456,7 @@ impl Rpc {
     }
 
     /// Closes a session for numbered writes, if the call requests that.
-    pub(crate) async fn close_write_session(&self) -> Result<(), Status> {
+    pub(crate) async fn close_write_session(&self) -> Result<(), CallError> {
         if let Some(Numbered::Close(id)) = self.numbered {
             self.propose(Command::SessionClose { id: self.mapped(id) }, None).await?;
         }
@@ -458,7 +467,7 @@ impl Rpc {
         &self,
         command: Command,
         session: Option<SessionWrite>,
-    ) -> Result<WriteOutcome, Status> {
+    ) -> Result<WriteOutcome, CallError> {
         let start = self.begin_step();
         quorate_kv::validate(&command).map_err(error::refusal)?;
         self.permit_write(&command).await?;
@@ -477,7 +486,7 @@ impl Rpc {
     }
 
     /// Proposes a write when it is the client's turn.
-    async fn send(&self, envelope: Envelope) -> Result<WriteResult, Status> {
+    async fn send(&self, envelope: Envelope) -> Result<WriteResult, CallError> {
         let len_bytes = (self.request_len_bytes + WRITE_OVERHEAD_LEN_BYTES) as u64;
         let _permit = self.memory_waiter().capacity(&self.server.writes, len_bytes).await?;
         self.served
@@ -487,7 +496,7 @@ impl Rpc {
             .map_err(|error| self.write_failed(error))
     }
 
-    fn write_failed(&self, failure: RequestFailure) -> Status {
+    fn write_failed(&self, failure: RequestFailure) -> CallError {
         self.server.counters.write_failed();
         self.failed(failure)
     }
@@ -498,7 +507,7 @@ impl Rpc {
     async fn execute_with_budget(
         &self,
         envelope: Envelope,
-    ) -> Result<(WriteResult, Option<Permit>), Status> {
+    ) -> Result<(WriteResult, Option<Permit>), CallError> {
         let response_len_bytes = FIRST_RESPONSE_LEN_BYTES + self.request_len_bytes as u64;
         let first =
             Cost { response_len_bytes, written_len_bytes: FIRST_WRITTEN_LEN_BYTES, ..SMALL };
@@ -541,7 +550,7 @@ impl Rpc {
         &self,
         envelope: Envelope,
         permit: Permit,
-    ) -> Result<(WriteResult, Option<Permit>), Status> {
+    ) -> Result<(WriteResult, Option<Permit>), CallError> {
         let served = self.served.clone();
         let options = RequestOptions { timeout: None, ..self.options };
         let send = async move { (served.keyspace.execute(envelope, options).await, permit) };
@@ -563,14 +572,18 @@ impl Rpc {
     pub(crate) async fn respond(
         &self,
         reading: impl Reading<Output = Reply>,
-    ) -> Result<Reply, Status> {
+    ) -> Result<Reply, CallError> {
         let (reply, permit) = self.memory_waiter().read(reading).await?;
         Ok(Reply { permit: Some(permit), ..reply })
     }
 
     /// Rejects writes early, if the disk is almost full, or because of an alarm or the quota. The
     /// first one that exceeds the quota raises the alarm.
-    async fn admit(&self, command: &Command, session: Option<SessionWrite>) -> Result<(), Status> {
+    async fn admit(
+        &self,
+        command: &Command,
+        session: Option<SessionWrite>,
+    ) -> Result<(), CallError> {
         let view = self.served.keyspace.local_view();
         let Some((cause, status)) = self.find_obstacle(&view, command).await? else {
             return Ok(());
@@ -587,7 +600,7 @@ impl Rpc {
         {
             self.served.raise_once(alarm, self.options).await;
         }
-        Err(declare(cause, status))
+        Err(status.caused_by(cause))
     }
 
     /// Why this node does not accept a new write with this command, and the response for its
@@ -596,7 +609,7 @@ impl Rpc {
         &self,
         view: &View,
         command: &Command,
-    ) -> Result<Option<(RefusalCause, Status)>, Status> {
+    ) -> Result<Option<(RefusalCause, CallError)>, CallError> {
         if self.server.handle.disk_is_low() && growth_len_bytes(command) > 0 {
             return Ok(Some((RefusalCause::Disk, error::refusal(Refusal::NoSpace))));
         }
@@ -637,13 +650,13 @@ impl Rpc {
     }
 
     /// A state that is not older than this moment, whatever the call's level is.
-    pub(crate) async fn newest_view(&self) -> Result<Arc<View>, Status> {
+    pub(crate) async fn newest_view(&self) -> Result<Arc<View>, CallError> {
         let view = self.served.keyspace.view(Freshness::Linearizable, self.options).await;
         view.map_err(|error| self.failed(error))
     }
 
     /// Rejects a numbered write, because the call makes several writes.
-    pub(crate) fn refuse_number(&self) -> Result<(), Status> {
+    pub(crate) fn refuse_number(&self) -> Result<(), CallError> {
         if self.numbered.is_none() { Ok(()) } else { Err(error::refusal(Refusal::NotForSessions)) }
     }
 
@@ -653,7 +666,7 @@ impl Rpc {
     }
 
     /// A response with `message`, which shows the state up to `seen`.
-    pub fn reply(&self, message: &impl Message, seen: LogIndex) -> Result<Reply, Status> {
+    pub fn reply(&self, message: &impl Message, seen: LogIndex) -> Result<Reply, CallError> {
         let start = self.begin_step();
         let reply = Reply { session: self.token(seen), ..Reply::new(message)? };
         self.end_step("encode", start);
@@ -667,7 +680,7 @@ impl Rpc {
     }
 
     /// The status of a request without an outcome.
-    pub fn failed(&self, failure: RequestFailure) -> Status {
+    pub fn failed(&self, failure: RequestFailure) -> CallError {
         let timed_out = matches!(failure, RequestFailure::TimedOut | RequestFailure::NotApplied);
         if timed_out
             && self.options.timeout.is_some_and(|timeout| timeout <= self.started.elapsed())
@@ -732,12 +745,12 @@ fn with_margin(cost: Cost, margin: Cost) -> Cost {
 }
 
 /// The level of a call's reads: the keyspace's own, or a weaker one that the call requests.
-fn level(served: &Served, requested: Option<&HeaderValue>) -> Result<Level, Status> {
+fn level(served: &Served, requested: Option<&HeaderValue>) -> Result<Level, CallError> {
     let declared = served.keyspace.level();
     let Some(text) = requested else { return Ok(declared) };
     let Some(requested) = text.to_str().ok().and_then(Level::named) else {
         let names = Level::ALL.map(Level::name).join(", ");
-        return Err(Status::invalid_argument(format!(
+        return Err(CallError::invalid_argument(format!(
             "{CONSISTENCY}: {text:?} must be one of {names}"
         )));
     };
@@ -745,7 +758,7 @@ fn level(served: &Served, requested: Option<&HeaderValue>) -> Result<Level, Stat
         return Ok(requested);
     }
     let name = served.keyspace.name();
-    Err(Status::failed_precondition(format!(
+    Err(CallError::failed_precondition(format!(
         "{CONSISTENCY}: keyspace {name:?} is {declared} and does not support {requested} requests: a request can only use the level \
          of its keyspace or a weaker one"
     )))

@@ -5,6 +5,7 @@
 //! not pass a certificate on.
 
 use crate::access::{Identity, Principal, Proof};
+use crate::call_error::CallError;
 use crate::passwords::PASSWORD_TIMEOUT;
 use crate::server::Server;
 use crate::tls::PeerIdentity;
@@ -14,7 +15,6 @@ use http::{Extensions, HeaderMap, header};
 use quorate_kv::Auth;
 use quorate_redis_server::Owner;
 use std::time::SystemTime;
-use tonic::Status;
 
 pub(crate) const LOGIN_REQUIRED: &str = "authentication is required: send a token, or a name and a password, in the header Authorization";
 const TOKEN: &str = "token";
@@ -30,7 +30,7 @@ pub(crate) async fn authenticate(
     auth: &Auth,
     headers: &HeaderMap,
     extensions: &Extensions,
-) -> Result<Principal, Status> {
+) -> Result<Principal, CallError> {
     let principal = identify(server, auth, headers, extensions).await?;
     // A token that has expired leaves the connection with its user.
     if let Some(user) = principal.name()
@@ -49,7 +49,7 @@ async fn identify(
     auth: &Auth,
     headers: &HeaderMap,
     extensions: &Extensions,
-) -> Result<Principal, Status> {
+) -> Result<Principal, CallError> {
     let proof = if !auth.is_enabled() {
         Proof::None
     } else if let Some((name, password)) = name_and_password(headers) {

@@ -1,20 +1,23 @@
-//! Counts how a gRPC call ends, also if its client gives up.
+//! Records how a gRPC call ends, also if its client gives up.
 //!
 //! **Invariant:** only the call of an admitted client counts, and only the time after its request
-//! has arrived. So neither a stranger nor a slow sender can cause a finding.
+//! has arrived. So neither an anonymous client nor a slow sender can cause a finding.
 
-use crate::access::Principal;
-use crate::observe::blame;
+use crate::access::{Principal, Proof};
+use crate::call_error::CallError;
+use crate::failure::Cause;
 use crate::observe::counters::Method;
 use crate::observe::slow_log::{self, Ended};
+use crate::outcome::{self, Outcome, Request};
+use crate::requests::call::KEYSPACE;
 use crate::requests::credentials;
 use crate::server::Server;
-use quorate_driver::{CLIENT_SAMPLED_ONE_IN, Keyspace, Requester};
+use http::HeaderMap;
+use quorate_driver::Keyspace;
 use quorate_node::RefusalCause;
 use quorate_types::Bytes;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use tonic::Status;
 
 /// A call that times out sooner had a deadline that its client has chosen too short.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -50,8 +53,12 @@ impl Exchange {
             .map(|since| since.elapsed())
     }
 
-    fn requester(&self, keyspace: &Keyspace) -> Requester {
-        self.principal.requester(&self.server.client_address, keyspace)
+    fn request<'a>(&'a self, keyspace: Option<&'a Keyspace>) -> Request<'a> {
+        Request {
+            principal: Some(&self.principal),
+            address: &self.server.client_address,
+            ..Request::new(&self.server.handle, self.method.name(), keyspace)
+        }
     }
 
     /// `len_bytes` is the length of request and response together.
@@ -61,43 +68,50 @@ impl Exchange {
         if self.method.is_about_cluster() || self.method == Method::Status {
             return;
         }
+
         let took = self.took();
-        if keyspace.count_successes(self.method.name(), !is_write(self.method), 1, took) {
-            self.server
-                .handle
-                .meters()
-                .clients
-                .add_requests(self.requester(&keyspace), CLIENT_SAMPLED_ONE_IN);
-        }
+        let outcome = Outcome::Succeeded { is_read: !is_write(self.method), count: 1, took };
+        outcome::record(self.request(Some(&keyspace)), outcome);
         self.note_if_slow(&keyspace, took, len_bytes);
     }
 
-    pub fn failed(&mut self, status: &Status) {
-        let Some(keyspace) = self.keyspace.take() else { return };
-        let took = self.took();
+    /// `headers` are those of the request.
+    pub fn failed(&mut self, error: &CallError, headers: &HeaderMap) {
+        // `Authenticate` has its credentials in its message, so the gate has not seen them.
+        if let Some(user) = error.claimed_user() {
+            self.principal.proof = Proof::WrongPassword(Some(user.to_owned()));
+        }
+        let failure = if self.is_caused_by_client(error) {
+            error.clone().caused_by(RefusalCause::Client).failure()
+        } else {
+            error.failure()
+        };
+
+        let keyspace = self.keyspace.take();
+        let keyspace_name = headers.get(KEYSPACE).map(|name| name.as_bytes());
+        let request = Request { keyspace_name, ..self.request(keyspace.as_ref()) };
+        outcome::record(request, Outcome::Failed(&failure));
+
+        if let Some(keyspace) = keyspace {
+            self.note_if_slow(&keyspace, self.took(), 0);
+        }
+    }
+
+    /// Whether the client has caused an error that looks like one of the node: it has not sent its
+    /// request, or its deadline was too short.
+    fn is_caused_by_client(&self, error: &CallError) -> bool {
+        let Cause::Other(cause) = error.cause() else { return false };
+        if self.waits_since.is_none() && !error.has_declared_cause() {
+            return true;
+        }
+
         // A call that waits for its turn can still time out in one of its writes.
-        let waited = if blame::declared(status).is_some() {
+        let waited = if error.has_declared_cause() {
             self.waits_since.map(|since| since.elapsed())
         } else {
-            took
+            self.took()
         };
-        let cause = match blame::of_status(status) {
-            _ if self.waits_since.is_none() && blame::declared(status).is_none() => {
-                RefusalCause::Client
-            }
-            RefusalCause::Timeout if waited.is_none_or(|waited| waited < TIMEOUT_MIN) => {
-                RefusalCause::Client
-            }
-            cause => cause,
-        };
-        // The message of a client's own error can contain its data.
-        let error = if cause == RefusalCause::Client {
-            &format!("{:?}", status.code())
-        } else {
-            status.message()
-        };
-        keyspace.count_errors(self.method.name(), cause, 1, error);
-        self.note_if_slow(&keyspace, took, 0);
+        cause == RefusalCause::Timeout && waited.is_none_or(|waited| waited < TIMEOUT_MIN)
     }
 
     fn note_if_slow(&self, keyspace: &Keyspace, took: Option<Duration>, len_bytes: usize) {
@@ -105,7 +119,8 @@ impl Exchange {
         let key = self.first_key.as_ref().and_then(|key| key.get()).map(|key| &key[..]);
         let ended =
             Ended { command: self.method.name(), key, took, executed: Duration::ZERO, len_bytes };
-        slow_log::record(&self.server.handle, self.requester(keyspace), &ended);
+        let requester = self.principal.requester(&self.server.client_address, keyspace);
+        slow_log::record(&self.server.handle, requester, &ended);
     }
 }
 
@@ -117,7 +132,8 @@ fn is_write(method: Method) -> bool {
 impl Drop for Exchange {
     fn drop(&mut self) {
         if self.keyspace.is_some() {
-            self.failed(&Status::cancelled("the client gave up before the response"));
+            let error = CallError::cancelled("the client gave up before the response");
+            self.failed(&error, &HeaderMap::new());
         }
     }
 }

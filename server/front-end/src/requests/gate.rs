@@ -18,26 +18,29 @@
 
 pub use crate::access::Right;
 use crate::access::{Principal, Proof, scope};
-use crate::observe::blame;
+use crate::failure::{Cause, Failure};
+use crate::observe::audit::Recorded;
 use crate::observe::slow_log::{self, Ended};
+use crate::outcome::{self, Outcome};
 use crate::page::Page;
 use crate::requests::call::KEYSPACE;
 use crate::requests::credentials::{self, LOGIN_REQUIRED};
 use crate::server::Server;
 use axum::extract::Request;
 use axum::routing::{MethodRouter, get};
-use http::HeaderMap;
 use http::request::Parts;
-use quorate_driver::{AuditEvent, CLIENT_SAMPLED_ONE_IN, Keyspace, audit_name};
+use http::{HeaderValue, StatusCode};
+use quorate_driver::Keyspace;
 use quorate_health::Reader;
 use quorate_http::{ErrorCode, Route, Routes, json_error, method_not_allowed};
 use quorate_kv::{Need, User};
 use quorate_node::RefusalCause;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
+use quorate_types::Bytes;
 use std::fmt::Debug;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 
 /// An HTTP request before the gate. All connections share one router, so this is an extension of
@@ -57,10 +60,28 @@ pub struct Caller {
     pub principal: Principal,
 }
 
-/// The keyspace that a request names, for the audit log.
-#[must_use]
-pub fn named_keyspace(headers: &HeaderMap) -> Option<String> {
-    headers.get(KEYSPACE).map(|name| audit_name(name.as_bytes()))
+/// What is kept of an HTTP request until its response is recorded.
+pub struct RequestHead {
+    method: http::Method,
+    uri: http::Uri,
+    keyspace_name: Option<HeaderValue>,
+    /// Its name in metrics. `None` for an anonymous client, whose responses do not count.
+    command: Option<&'static str>,
+    /// `None` if it may wait on purpose.
+    started: Option<Instant>,
+}
+
+impl RequestHead {
+    pub fn of<B>(request: &http::Request<B>, command: Option<&'static str>) -> RequestHead {
+        let is_blocking = request.uri().query().is_some_and(|query| query.contains("wait"));
+        RequestHead {
+            method: request.method().clone(),
+            uri: request.uri().clone(),
+            keyspace_name: request.headers().get(KEYSPACE).cloned(),
+            command,
+            started: (!is_blocking).then(Instant::now),
+        }
+    }
 }
 
 fn refusal(code: ErrorCode, text: &str) -> Page {
@@ -114,50 +135,88 @@ impl Arrival {
         self.keyspace.get_or_init(|| keyspace.clone());
     }
 
-    /// Counts the response to a user. `took` is `None` if it may have waited on purpose. Redis
-    /// commands are counted by their session, so only unexpected errors count outside of services.
-    pub fn count(
-        &self,
-        command: &'static str,
-        method: &http::Method,
-        path: &str,
-        error: Option<ErrorCode>,
-        took: Option<Duration>,
-    ) {
-        let Some(principal) = self.principal.get() else { return };
-        let handle = &self.server.handle;
-        let failure = error.and_then(|code| Some((blame::of_http(code)?, code.title())));
-        let Some(keyspace) = self.keyspace.get() else {
-            if let Some((cause @ RefusalCause::Internal, title)) = failure {
-                handle.default_keyspace().count_errors(command, cause, 1, title);
-            }
+    /// Records the response of a route.
+    pub fn record<B>(&self, head: &RequestHead, response: &http::Response<B>) {
+        // A service counts for its own keyspace, even if it has used a Redis session.
+        if response.extensions().get::<Recorded>().is_some() && self.keyspace.get().is_none() {
             return;
-        };
-        let requester = || principal.requester(&self.server.client_address, keyspace);
-        match failure {
-            Some((cause, title)) => keyspace.count_errors(command, cause, 1, title),
-            None if keyspace.count_successes(command, method.is_safe(), 1, took) => {
-                handle.meters().clients.add_requests(requester(), CLIENT_SAMPLED_ONE_IN);
-            }
-            None => {}
         }
+        let failure = self.failure_of(head, response);
+        let took = head.started.map(|started| started.elapsed());
+
+        // The Redis session of a request counts its commands. So outside of services, only an
+        // unexpected error counts here.
+        let is_unexpected =
+            failure.as_ref().is_some_and(|failure| failure.cause == RefusalCause::Internal.into());
+        let default = &self.server.default_keyspace().keyspace;
+        let keyspace = self.keyspace.get().or(is_unexpected.then_some(default));
+        let outcome = match &failure {
+            Some(failure) => Outcome::Failed(failure),
+            None => Outcome::Succeeded { is_read: head.method.is_safe(), count: 1, took },
+        };
+        self.record_in(keyspace, head, outcome);
+
         if let Some(took) = took.filter(|took| *took >= self.server.options.slow_call) {
-            let ended = Ended {
-                command,
-                key: Some(path.as_bytes()),
-                took,
-                executed: Duration::ZERO,
-                len_bytes: 0,
-            };
-            slow_log::record(handle, requester(), &ended);
+            self.record_slow(head, took);
         }
     }
 
-    /// As [`Principal::audit_event`].
-    #[must_use]
-    pub fn audit_event(&self, action: &str) -> AuditEvent {
-        self.principal.get().unwrap_or(&credentials::anonymous(&self.server)).audit_event(action)
+    /// Records a request that has not reached its route, because it got no memory in time.
+    pub fn record_overload(&self, head: &RequestHead) {
+        let failure = Failure::refused(RefusalCause::Overloaded, "too many requests");
+        let default = &self.server.default_keyspace().keyspace;
+        self.record_in(Some(default), head, Outcome::Failed(&failure));
     }
+
+    fn failure_of<B>(&self, head: &RequestHead, response: &http::Response<B>) -> Option<Failure> {
+        let failure = response.extensions().get().copied().and_then(Failure::of_http);
+        let status = response.status();
+        if status != StatusCode::UNAUTHORIZED && status != StatusCode::FORBIDDEN {
+            return failure;
+        }
+
+        let has_wrong_password =
+            matches!(self.principal.get(), Some(Principal { proof: Proof::WrongPassword(_), .. }));
+        Some(Failure {
+            cause: if has_wrong_password { Cause::LoginFailed } else { Cause::Denied },
+            keys: vec![Bytes::copy_from_slice(head.uri.path().as_bytes())],
+            audit_text: status.to_string().into(),
+            ..failure.unwrap_or_else(|| Failure::refused(Cause::Denied, "permission denied"))
+        })
+    }
+
+    fn record_in(&self, keyspace: Option<&Keyspace>, head: &RequestHead, outcome: Outcome<'_>) {
+        let anonymous = credentials::anonymous(&self.server);
+        let request = outcome::Request {
+            handle: &self.server.handle,
+            command: head.command.unwrap_or_default(),
+            keyspace: keyspace.filter(|_| head.command.is_some()),
+            principal: Some(self.principal.get().unwrap_or(&anonymous)),
+            address: &self.server.client_address,
+            action: head.method.as_str(),
+            keyspace_name: head.keyspace_name.as_ref().map(HeaderValue::as_bytes),
+        };
+        outcome::record(request, outcome);
+    }
+
+    #[cold]
+    fn record_slow(&self, head: &RequestHead, took: Duration) {
+        let (Some(command), Some(principal), Some(keyspace)) =
+            (head.command, self.principal.get(), self.keyspace.get())
+        else {
+            return;
+        };
+        let key = Some(head.uri.path().as_bytes());
+        let ended = Ended { command, key, took, executed: Duration::ZERO, len_bytes: 0 };
+        let requester = principal.requester(&self.server.client_address, keyspace);
+        slow_log::record(&self.server.handle, requester, &ended);
+    }
+}
+
+/// Records a connection to the port for gRPC and HTTP that was closed, because too many are open.
+pub fn record_refused_connection(server: &Server) {
+    let default = &server.default_keyspace().keyspace;
+    outcome::record_refused_connection(&server.handle, default, "the connection was closed");
 }
 
 impl Caller {

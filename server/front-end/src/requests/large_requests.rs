@@ -9,8 +9,7 @@
 
 use crate::budget::{Budget, Permit, UNKNOWN_LEN_BYTES};
 use crate::error;
-use crate::grpc::Status;
-use crate::observe::blame::declare;
+use crate::grpc::CallError;
 use crate::server::Server;
 use quorate_kv::{
     Cost, PAIR_LEN_BYTES, RangeRequest, RangeResponse, ReadError, Refusal, SortTarget, View,
@@ -35,11 +34,11 @@ const THREAD_LEN_BYTES: u64 = 4 << 20;
 pub(crate) enum ReadFailure {
     /// It needs more than its reservation.
     NeedsLargerBudget,
-    Failed(Status),
+    Failed(CallError),
 }
 
-impl From<Status> for ReadFailure {
-    fn from(status: Status) -> Self {
+impl From<CallError> for ReadFailure {
+    fn from(status: CallError) -> Self {
         ReadFailure::Failed(status)
     }
 }
@@ -78,7 +77,7 @@ pub struct MemoryWaiter<'a> {
 
 impl MemoryWaiter<'_> {
     /// Waits for the client's turn to use about `len_bytes` of `budget`.
-    pub async fn capacity(self, budget: &Budget, len_bytes: u64) -> Result<Permit, Status> {
+    pub async fn capacity(self, budget: &Budget, len_bytes: u64) -> Result<Permit, CallError> {
         // Memory is usually available, and a timer is expensive.
         if let Some(permit) = budget.take_now(self.server.client_id(), len_bytes) {
             return Ok(permit);
@@ -87,15 +86,19 @@ impl MemoryWaiter<'_> {
         tokio::time::timeout(self.timeout, permit).await.map_err(|_| {
             // A shorter deadline is the client's choice.
             let is_refusal = self.timeout >= Duration::from_secs(1);
-            declare(
-                if is_refusal { RefusalCause::Overloaded } else { RefusalCause::Client },
-                error::overloaded(),
-            )
+            error::overloaded().caused_by(if is_refusal {
+                RefusalCause::Overloaded
+            } else {
+                RefusalCause::Client
+            })
         })
     }
 
     /// Reads as soon as there is memory for the result, and returns it with this memory.
-    pub(crate) async fn read<R: Reading>(self, reading: R) -> Result<(R::Output, Permit), Status> {
+    pub(crate) async fn read<R: Reading>(
+        self,
+        reading: R,
+    ) -> Result<(R::Output, Permit), CallError> {
         let estimate = reading.estimate();
         if estimate.is_none() {
             let longest = self.server.options.max_request_len_bytes.min(UNKNOWN_LEN_BYTES) as u64;
@@ -113,7 +116,7 @@ impl MemoryWaiter<'_> {
         self,
         reading: Arc<R>,
         estimate: Option<Cost>,
-    ) -> Result<(R::Output, Permit), Status> {
+    ) -> Result<(R::Output, Permit), CallError> {
         let mut estimate = estimate.filter(|cost| self.allows(*cost));
         loop {
             let is_measured = estimate.is_none();
@@ -140,7 +143,7 @@ impl MemoryWaiter<'_> {
     pub(crate) async fn measure(
         self,
         measure: impl FnOnce(Cost) -> Result<Cost, ReadError> + Send + 'static,
-    ) -> Result<Cost, Status> {
+    ) -> Result<Cost, CallError> {
         let max_bytes = self.server.options.request_memory_max_bytes();
         let limit = Cost {
             response_len_bytes: max_bytes / COPIES,
@@ -161,10 +164,10 @@ impl MemoryWaiter<'_> {
         self,
         len_bytes: u64,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<(T, Permit), Status> {
+    ) -> Result<(T, Permit), CallError> {
         let permit = self.capacity(&self.server.reads, len_bytes.max(THREAD_LEN_BYTES)).await?;
         let working = tokio::task::spawn_blocking(move || (work(), permit));
-        working.await.map_err(|_| Status::internal("the read failed on this member"))
+        working.await.map_err(|_| CallError::internal("the read failed on this member"))
     }
 
     fn allows(self, cost: Cost) -> bool {
@@ -186,7 +189,7 @@ pub(crate) struct RangeReading<F> {
 
 impl<T: Send + 'static, F> Reading for RangeReading<F>
 where
-    F: Fn(RangeResponse) -> Result<T, Status> + Send + Sync + 'static,
+    F: Fn(RangeResponse) -> Result<T, CallError> + Send + Sync + 'static,
 {
     type Output = T;
 
@@ -243,7 +246,7 @@ pub(crate) struct SizedReading<F> {
     pub read: F,
 }
 
-impl<T: Send + 'static, F: Fn() -> Result<T, Status> + Send + Sync + 'static> Reading
+impl<T: Send + 'static, F: Fn() -> Result<T, CallError> + Send + Sync + 'static> Reading
     for SizedReading<F>
 {
     type Output = T;

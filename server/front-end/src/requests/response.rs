@@ -1,29 +1,26 @@
 //! Handles one call, from its HTTP request to its HTTP response.
 
-use crate::access::Principal;
 use crate::budget::SHORT_LEN_BYTES;
 use crate::client::Open;
-use crate::requests::admission::authorize;
-use crate::requests::exchange::Exchange;
-use crate::requests::gate;
-use quorate_redis_server::Charge;
-
 use crate::error;
 use crate::grpc::{
-    Body, Code, Handled, Incoming, Messages, OPERATION_LEN_BYTES, Reply, Status, Streamed, decode,
-    ok_trailers, operation_count, write_status,
+    Body, CallError, Code, Handled, Incoming, Messages, OPERATION_LEN_BYTES, Reply, Status,
+    Streamed, decode, ok_trailers, operation_count, write_status,
 };
 use crate::metadata::numbered;
 use crate::metadata::session;
 use crate::observe::counters::Method;
 use crate::observe::request_trace::RequestTrace;
+use crate::requests::admission::authorize;
 use crate::requests::call::Rpc;
+use crate::requests::exchange::Exchange;
 use crate::server::Server;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use prost::Message;
-use quorate_driver::{AuditEvent, AuditKind};
 use quorate_kv::{OPERATIONS_MAX, Refusal};
+use quorate_node::RefusalCause;
+use quorate_redis_server::Charge;
 use quorate_types::Bytes;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -51,7 +48,7 @@ pub(crate) fn unary<Q, F, R>(
 where
     Q: Message + Default,
     F: FnOnce(Rpc, Q) -> R + Send + 'static,
-    R: Future<Output = Result<Reply, Status>> + Send + 'static,
+    R: Future<Output = Result<Reply, CallError>> + Send + 'static,
 {
     let handle = |call, bytes| -> Handling {
         match decode(bytes) {
@@ -63,7 +60,7 @@ where
 }
 
 /// A request that is being handled.
-type Handling = Pin<Box<dyn Future<Output = Result<Reply, Status>> + Send>>;
+type Handling = Pin<Box<dyn Future<Output = Result<Reply, CallError>> + Send>>;
 
 /// Decodes a request, and starts handling it.
 type Handler = Box<dyn FnOnce(Rpc, Bytes) -> Handling + Send>;
@@ -127,12 +124,7 @@ async fn exchange(
             let body = Body::Unary { frame: Some(frame), trailers: Some(ok_trailers()) };
             with_write_session(respond(body, session), write_session)
         }
-        Err(status) => {
-            exchange.failed(&status);
-            handled.with(status.code());
-            audit_denial(&server, &exchange.principal, method, &parts, &status);
-            refuse(&status)
-        }
+        Err(error) => fail(&mut exchange, handled, &parts, error),
     }
 }
 
@@ -152,9 +144,8 @@ fn charged(server: &Server, open: Option<Open>, request: &Request<Incoming>) -> 
 
 /// A long message has a part of a budget. A short one may have been much shorter before it was
 /// unpacked.
-fn charge_message(server: &Server, len_bytes: usize) -> Result<Option<Charge>, Status> {
-    let refusal =
-        || crate::observe::blame::declare(quorate_node::RefusalCause::Quota, error::overloaded());
+fn charge_message(server: &Server, len_bytes: usize) -> Result<Option<Charge>, CallError> {
+    let refusal = || error::overloaded().caused_by(RefusalCause::Quota);
     let charge = || server.connection.holder.try_charge(2 * len_bytes).ok_or_else(refusal);
     (FREE_LEN_BYTES..=SHORT_LEN_BYTES).contains(&len_bytes).then(charge).transpose()
 }
@@ -163,29 +154,20 @@ fn is_long_txn(request: &Bytes) -> bool {
     request.len() > TXN_DECODED_AT_ONCE_LEN_BYTES || operation_count(request) > FREE_OPERATIONS
 }
 
-fn audit_denial(
-    server: &Server,
-    principal: &Principal,
-    method: Method,
+/// Records a failed call, and only then converts its error to a status.
+fn fail(
+    exchange: &mut Exchange,
+    handled: Handled,
     request: &Parts,
-    status: &Status,
-) {
-    if error::is_denial(status) {
-        server.handle.audit().record(AuditKind::Refusal, || AuditEvent {
-            outcome: status.message().to_owned(),
-            keyspace: gate::named_keyspace(&request.headers),
-            targets: std::error::Error::source(status)
-                .and_then(|source| source.downcast_ref())
-                .map(crate::observe::audit::DeniedKey::to_string)
-                .into_iter()
-                .collect(),
-            ..principal.audit_event(method.name())
-        });
-    }
+    error: CallError,
+) -> Response<Body> {
+    exchange.failed(&error, &request.headers);
+    handled.with(error.code());
+    refuse(&error.into())
 }
 
 /// Decodes a transaction when there is memory for its operations, and handles it.
-async fn handle_long_txn(call: Rpc, bytes: Bytes, handle: Handler) -> Result<Reply, Status> {
+async fn handle_long_txn(call: Rpc, bytes: Bytes, handle: Handler) -> Result<Reply, CallError> {
     let is_long = bytes.len() > TXN_DECODED_AT_ONCE_LEN_BYTES;
     let counted = bytes.clone();
     let operations = run(is_long, move || operation_count(&counted)).await?;
@@ -204,13 +186,13 @@ async fn handle_long_txn(call: Rpc, bytes: Bytes, handle: Handler) -> Result<Rep
 async fn run<T: Send + 'static>(
     is_long: bool,
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Status> {
+) -> Result<T, CallError> {
     if !is_long {
         return Ok(work());
     }
     tokio::task::spawn_blocking(work)
         .await
-        .map_err(|_| Status::internal("the request cannot be decoded"))
+        .map_err(|_| CallError::internal("the request cannot be decoded"))
 }
 
 /// Handles a call with a stream of responses, and possibly of requests. `handler` starts a task for
@@ -223,7 +205,7 @@ pub(crate) async fn streaming<F, R>(
 ) -> Response<Body>
 where
     F: FnOnce(Rpc, Messages<Incoming>) -> R,
-    R: Future<Output = Result<Streamed, Status>>,
+    R: Future<Output = Result<Streamed, CallError>>,
 {
     let Some(open) = charged(&server, server.client.open_stream(), &request) else {
         return too_many(&server, method);
@@ -242,22 +224,17 @@ where
     };
     match response.await {
         Ok(streamed) => {
-            let handled = handled.within(exchange.keyspace.clone());
+            let handled = handled.within(&server.handle, exchange.keyspace.clone());
             exchange.succeeded(0);
             respond(streamed.into_body(handled), None)
         }
-        Err(status) => {
-            exchange.failed(&status);
-            handled.with(status.code());
-            audit_denial(&server, &exchange.principal, method, &parts, &status);
-            refuse(&status)
-        }
+        Err(error) => fail(&mut exchange, handled, &parts, error),
     }
 }
 
 /// Rejects a call of a client that has too many open calls.
 fn too_many(server: &Server, method: Method) -> Response<Body> {
-    let status = error::overloaded();
+    let status = Status::from(error::overloaded());
     server.counters.started(method);
     server.counters.handled(method, status.code(), Duration::ZERO);
     refuse(&status)

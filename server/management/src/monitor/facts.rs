@@ -17,7 +17,6 @@ use quorate_health::status::{
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
 use quorate_membership::{ClusterMetadata, Task, Withheld};
-use quorate_node::RefusalCause;
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
 use quorate_redis_server::{AccountUsage, Store};
 use quorate_types::Lock;
@@ -343,13 +342,6 @@ fn saga_status(keyspace: String, counters: &SagaCounters) -> SagaStatus {
 
 /// The counters for the keyspaces in `status`. The catalog may have changed since then.
 pub(super) fn take_counters(server: &Server, status: &NodeStatus) -> Counters {
-    let refused = server.options.connections.take_refused() as usize;
-    server.default_keyspace().keyspace.count_errors(
-        "connect",
-        RefusalCause::Connections,
-        refused,
-        "the connection was closed",
-    );
     let of_keyspace = |reported: &KeyspaceStatus| match server.handle.keyspace(&reported.name) {
         Some(keyspace) if keyspace.id() == reported.declaration.id => KeyspaceCounters {
             requests: keyspace.request_counts(),

@@ -2,6 +2,7 @@
 
 use super::Connection;
 use crate::commands::connection;
+use crate::reply_code::ABORTED_BECAUSE;
 use crate::state::ReplyMode;
 use crate::store::{Session, Store};
 use crate::transaction::{Place, Queued, Transaction};
@@ -61,7 +62,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.note_queued();
         let Reply::Error(why) = refusal else { unreachable!("a refusal is an error") };
         let why = why.strip_prefix(b"ERR ").unwrap_or(why);
-        let text = [&b"EXECABORT Transaction discarded because of: "[..], why].concat();
+        let text = [ABORTED_BECAUSE, why].concat();
         self.refuse(&Reply::error(text)).await
     }
 

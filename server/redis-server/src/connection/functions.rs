@@ -7,6 +7,7 @@
 
 use super::Connection;
 use crate::commands::is;
+use crate::reply_code::ReplyCode;
 use crate::store::{Session, Store};
 use bytes::Bytes;
 use quorate_redis_data::{Command, ENTRY_LEN_MAX_BYTES, Request, Response, rdb};
@@ -29,7 +30,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     ) -> Option<Reply> {
         // Other codes say that the command was refused. With this one, the stored libraries show
         // what has happened.
-        let was_executed = error.starts_with(b"ERR ");
+        let was_executed = ReplyCode::parse(error) == Some(ReplyCode::Generic);
         match &command.arguments()[1..] {
             [name, _]
                 if is(name, "delete")

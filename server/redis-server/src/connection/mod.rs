@@ -387,7 +387,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         Box::pin(async move {
             let reply = self.run_now(command, arguments).await;
-            self.session.audit(command.name, self.state.database, arguments, reply.as_ref());
+            // The session has executed these, and recorded their outcome.
+            if !matches!(command.run, Run::Step(Step::Exec { .. } | Step::Watch)) {
+                self.session.audit(command.name, self.state.database, arguments, reply.as_ref());
+            }
+
             self.now = Instant::now();
             let has_failed = reply.as_ref().is_some_and(Reply::is_error);
             self.state.port.statistics.served(

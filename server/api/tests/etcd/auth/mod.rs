@@ -2,6 +2,7 @@
 
 mod calls;
 mod members;
+mod outcomes;
 mod redis;
 mod refusals;
 mod repeated_commands;

@@ -1,7 +1,8 @@
 //! A connection's session: its user, what it has seen, and how its commands get to their keyspaces.
 
-mod counting;
+mod admission;
 mod notifications;
+mod recording;
 mod users;
 
 use super::Inner;
@@ -9,23 +10,25 @@ use super::databases::Databases;
 use super::own_shards::own_shards;
 use super::rights::Access;
 use super::seen::SeenKeyspaces;
-use super::summary::RequestSummary;
+use super::summary::{Label, RequestSummary};
 use crate::access;
 use crate::access::{Identity, Principal, Proof};
+use crate::failure::{Cause, Failure};
 use crate::metadata::session::Seen;
 use crate::observe::audit;
+use crate::outcome::{self, Outcome};
 use crate::passwords::{Claim, PASSWORD_TIMEOUT};
+use admission::Admission;
 use quorate_driver::{
     AuditEvent, AuditKind, ConnectionPermits, Keyspace, RedisOptions, ReplyBudget, RequestFailure,
     RoutedResponse, ShardHandle, audit_name,
 };
 use quorate_kv::{Need, User};
-use quorate_node::RefusalCause;
-use quorate_node::declaration::{DATABASES_MAX, Data, Level};
+use quorate_node::declaration::{Data, Level};
 use quorate_redis_data::pubsub::{Message, Notifications, Topic};
-use quorate_redis_data::{Command, Request, ResourceLimit, Response, Rights, Watched};
+use quorate_redis_data::{Command, Request, Response, Rights, Watched};
 use quorate_redis_server::{
-    Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, Session,
+    Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, ReplyCode, Session,
 };
 use quorate_resp::Reply;
 use quorate_tls::ClientAddress;
@@ -33,6 +36,7 @@ use quorate_types::{Bytes, GroupId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+
 /// How often a paused client checks whether it may continue.
 const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 /// The user name while access control is disabled.
@@ -57,8 +61,10 @@ pub struct RedisSession {
     /// The maximum staleness of reads that the client requests in keyspaces with a leader.
     max_staleness: Option<Duration>,
     lists_only_own_shards: bool,
-    /// The request that has begun, with the position of its keyspace.
-    pending: Option<(usize, quorate_driver::Pending)>,
+    /// The position of the keyspace and the admission of a request that has begun and must wait.
+    begun: Option<(usize, Admission)>,
+    /// How far its keyspace got with that request.
+    pending: Option<quorate_driver::Pending>,
     address: Option<ClientAddress>,
     summary: RequestSummary,
 }
@@ -96,6 +102,7 @@ impl RedisSession {
             quorum: Quorum::default(),
             max_staleness: None,
             lists_only_own_shards: false,
+            begun: None,
             pending: None,
             address: None,
             summary: RequestSummary::default(),
@@ -133,34 +140,6 @@ impl RedisSession {
     fn command_event(&self, command: &Command) -> AuditEvent {
         let keys = command.keys().map(|key| audit_name(key)).collect();
         self.audit_event(command.spec().name, command.database(), keys)
-    }
-
-    /// The commands of a request that the audit log records, with their positions.
-    fn begin_audit(&self, keyspace: &Keyspace, request: &Request) -> Vec<(usize, audit::Pending)> {
-        let setting = keyspace.declaration().audit;
-        let pending = |(position, command)| {
-            let kind = audit::of_command(command, setting)?;
-            Some((
-                position,
-                audit::Pending::new(&self.store.handle, kind, self.command_event(command)),
-            ))
-        };
-        request.commands().iter().enumerate().filter_map(pending).collect()
-    }
-
-    /// Counts requests and this connection for the quotas of a keyspace.
-    async fn check_quotas(
-        &mut self,
-        keyspace_index: usize,
-        requests: usize,
-    ) -> Result<GroupId, CommandFailure> {
-        let keyspace =
-            self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
-        let Err(quota) = keyspace.admit(&mut self.permits, requests) else {
-            return Ok(keyspace.id());
-        };
-        Box::pin(keyspace.pace_refusal(requests)).await;
-        Err(CommandFailure::OverQuota(quota))
     }
 
     /// What the session has seen of a database, if its keyspace has no leader and other nodes may
@@ -206,36 +185,14 @@ impl RedisSession {
         Ok(())
     }
 
-    /// The keyspace of permitted commands for which nothing must be counted, recorded or hidden.
-    fn plain_keyspace(&self, request: &Request) -> Option<usize> {
-        let Request::Commands(commands) = request else { return None };
-        let index = self.databases.index(commands.first()?.database());
-        let declared = self
-            .databases
-            .declared
-            .get(index)
-            .filter(|declared| declared.level.has_leader() && self.max_staleness.is_none())?;
-        let has_quota = declared.hard_quota().is_some()
-            || declared.quota_requests_per_s.is_some()
-            || !self.permits.contains(declared.id);
-        let is_restricted = self.store.handle.disk_is_low()
-            || self.store.handle.pubsub().pause_left(false).is_some();
-        let has_rights = self.access.is_enabled();
-        let is_plain = |command: &Command| {
-            let is_permitted = || {
-                !command.may_need_rights()
-                    && !command.lists_keys()
-                    && self.access.permit(&self.databases, command).is_ok()
-            };
-            let is_unrecorded = command.spec().is_read()
-                || audit::of_command(command, declared.audit).is_none()
-                    && command.other_database().is_none();
-            self.databases.index(command.database()) == index
-                && command.first_key().is_some()
-                && is_unrecorded
-                && (!has_rights || is_permitted())
-        };
-        (!has_quota && !is_restricted && commands.iter().all(is_plain)).then_some(index)
+    /// Whether the keyspace can begin these commands with its default options. Otherwise,
+    /// [`RedisSession::send`] must choose them.
+    #[inline]
+    fn has_default_options(&self, keyspace_index: usize, commands: &[Command]) -> bool {
+        let declared = self.databases.declared.get(keyspace_index);
+        declared.is_some_and(|declared| declared.level.has_leader())
+            && self.max_staleness.is_none()
+            && commands.iter().all(|command| command.first_key().is_some())
     }
 
     /// Executes a blocking command. If its permission ends meanwhile, it ends, and puts back what
@@ -267,14 +224,7 @@ impl RedisSession {
         Err(refusal)
     }
 
-    async fn execute_any(&mut self, mut request: Request) -> Result<Response, CommandFailure> {
-        if let Request::Commands(commands) | Request::Transaction { commands, .. } = &mut request
-            && self.store.handle.disk_is_low()
-        {
-            commands
-                .iter_mut()
-                .for_each(|command| command.note_resource_limit(ResourceLimit::Disk));
-        }
+    async fn execute_any(&mut self, request: Request) -> Result<Response, CommandFailure> {
         if let Request::Requeue { command, .. } = &request {
             // This needs no permission: the user may have lost it, and must not keep what was
             // taken.
@@ -303,83 +253,36 @@ impl RedisSession {
         }
     }
 
-    /// Executes permitted commands in one keyspace, within its quotas. Records them, and hides keys
-    /// from the replies.
+    /// Admits checked commands to their keyspace, and executes them.
     async fn execute_in(
         &mut self,
         keyspace_index: usize,
         mut request: Request,
     ) -> Result<Response, CommandFailure> {
-        let id = self.check_quotas(keyspace_index, request.commands().len().max(1)).await?;
-        let keyspace = &self.databases.keyspaces[keyspace_index];
-        let rights =
-            self.access.is_enabled().then(|| self.access.rights(&self.databases, keyspace_index));
-        let mut listing = Vec::new();
-        let mut scripts = Vec::new();
-        if let (Some(rights), Request::Commands(commands) | Request::Transaction { commands, .. }) =
-            (&rights, &mut request)
-        {
-            let is_limited = !rights.can_read_all();
-            for (position, command) in commands.iter_mut().enumerate() {
-                scripts.extend(command.runs_script().then(|| (position, command.clone())));
-                listing.extend((is_limited && command.lists_keys()).then_some(position));
-                rights.restrict(command);
-            }
-        }
-        let rights = rights.filter(|_| !listing.is_empty()).map(std::borrow::Cow::into_owned);
-        let quota_bytes = keyspace.declaration().hard_quota();
-        if let Request::Transaction { watched, .. } = &mut request {
-            bind(watched, id);
-        }
-        let is_transaction = matches!(request, Request::Transaction { .. });
-        let audited =
-            if request.is_read() { Vec::new() } else { self.begin_audit(keyspace, &request) };
-        let mut response = self.send(keyspace_index, request).await;
-        let replies = match &mut response {
-            Ok(Response::Watching(watched)) => {
-                bind(watched, id);
-                return response;
-            }
-            Ok(Response::Replies(replies)) => replies,
-            Err(failure) => {
-                audited.into_iter().for_each(|(_, pending)| {
-                    pending.end(Some(audit::outcome_of(&failure.reply())));
-                });
-                return response;
-            }
-        };
-        if let Some(quota) = quota_bytes {
-            replies.iter_mut().for_each(|reply| name_quota(reply, quota.0));
-        }
-        let replies = match &mut replies[..] {
-            [Reply::Array(replies)] if is_transaction => replies,
-            // It was not executed.
-            _ if is_transaction => &mut [][..],
-            replies => replies,
-        };
-        audited.into_iter().for_each(|(position, pending)| {
-            pending.end(replies.get(position).map(audit::outcome_of));
-        });
-        for position in listing {
-            rights
-                .iter()
-                .zip(replies.get_mut(position))
-                .for_each(|(rights, reply)| rights.filter(reply));
-        }
-        for (position, script) in scripts {
-            if let Some(reply @ Reply::Error(text)) = replies.get(position)
-                && text.starts_with(b"NOPERM")
-            {
-                self.audit_refusal(&script, reply);
-            }
-        }
-        response
+        let admission = self.admit(keyspace_index, &mut request);
+        self.execute_admitted(keyspace_index, request, admission).await
     }
 
-    fn audit_refusal(&self, command: &Command, reply: &Reply) {
-        let event =
-            || AuditEvent { outcome: audit::outcome_of(reply), ..self.command_event(command) };
-        self.store.handle.audit().record(AuditKind::Refusal, event);
+    async fn execute_admitted(
+        &mut self,
+        keyspace_index: usize,
+        request: Request,
+        admission: Admission,
+    ) -> Result<Response, CommandFailure> {
+        let follow_up = match admission {
+            Ok(follow_up) => follow_up,
+            Err(failure) => {
+                let requests = request.commands().len().max(1);
+                Box::pin(self.pace(keyspace_index, requests, failure)).await;
+                return Err(failure);
+            }
+        };
+
+        let is_transaction = matches!(request, Request::Transaction { .. });
+        let mut response = self.send(keyspace_index, request).await;
+        let result = response.as_mut().map_err(|failure| *failure);
+        self.finish(keyspace_index, follow_up, is_transaction, result);
+        response
     }
 
     /// Executes a request in one keyspace, which shows at least what the session has seen there.
@@ -388,7 +291,7 @@ impl RedisSession {
         keyspace_index: usize,
         request: Request,
     ) -> Result<Response, CommandFailure> {
-        let pending = self.pending.take().map(|(_, pending)| pending);
+        let pending = self.pending.take();
         let keyspace =
             self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
         let level = self.databases.declared[keyspace_index].level;
@@ -438,75 +341,17 @@ impl RedisSession {
             response
         };
         let RoutedResponse { mut body, seen, failures, .. } = response.map_err(explain)?;
+        let failures: Vec<_> =
+            failures.into_iter().map(|(position, failure)| (position, explain(failure))).collect();
         self.seen.note_position(keyspace_index, seen);
+
+        // Some shards of a pipeline can fail, while the others reply.
         if let Response::Replies(replies) = &mut body {
             for (position, failure) in failures {
-                let failure = explain(failure);
-                self.summary.note_failure(failure);
-                replies[position] = failure.reply();
+                replies[position] = self.fail(self.summary.part_start + position, failure);
             }
         }
         Ok(body)
-    }
-
-    /// Checks whether the user may run the command, and whether there is space for it.
-    fn check(&self, command: &Command) -> Result<(), CommandFailure> {
-        self.access.permit(&self.databases, command)?;
-        if command.spec().may_take_memory() && self.store.handle.disk_is_low() {
-            return Err(CommandFailure::DiskAlmostFull);
-        }
-        Ok(())
-    }
-
-    /// Like [`RedisSession::check`], but records a refusal. The command must also need only one
-    /// keyspace.
-    ///
-    /// # Errors
-    /// The error reply.
-    fn admit(&mut self, command: &Command) -> Result<(), Reply> {
-        let Err(failure) = self.check(command) else { return self.check_other_database(command) };
-        self.summary.note_failure(failure);
-        let reply = failure.reply();
-        match failure {
-            CommandFailure::DiskAlmostFull | CommandFailure::Failed(_) => {}
-            _ => self.audit_refusal(command, &reply),
-        }
-        Err(reply)
-    }
-
-    /// Checks whether the user may learn that these keys have changed.
-    fn may_watch<'a>(
-        &self,
-        mut keys: impl Iterator<Item = (u16, &'a Bytes)>,
-    ) -> Result<(), CommandFailure> {
-        let may_read = |(database, key): (u16, &Bytes)| {
-            self.access
-                .has(&self.databases, self.databases.index(database), |rights| rights.may_read(key))
-        };
-        keys.all(may_read).then_some(()).ok_or(CommandFailure::KeyNotPermitted)
-    }
-
-    fn check_other_database(&self, command: &Command) -> Result<(), Reply> {
-        let keyspace_index = |number| {
-            Some(
-                self.databases
-                    .index(u16::try_from(number).ok().filter(|number| *number < DATABASES_MAX)?),
-            )
-        };
-        let here = self.databases.index(command.database());
-        match command.other_database().and_then(keyspace_index) {
-            Some(there) if there != here => Err(Reply::error(
-                "ERR that database is in another keyspace: read the value and write it there instead",
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    /// Whether the command is allowed, and belongs to this keyspace.
-    fn is_for(&self, keyspace_index: usize, command: &Command) -> bool {
-        self.databases.index(command.database()) == keyspace_index
-            && self.check(command).is_ok()
-            && self.check_other_database(command).is_ok()
     }
 
     /// Executes commands in order, with one request for successive commands of a keyspace. Commands
@@ -525,7 +370,7 @@ impl RedisSession {
         let mut reply_budget = None::<ReplyBudget>;
         while let Some(first) = rest.next() {
             if let Some(refusal) =
-                self.admit(&first).err().or_else(|| reply_budget.as_ref()?.refusal())
+                self.reject(replies.len(), &first).or_else(|| reply_budget.as_ref()?.refusal())
             {
                 replies.push(refusal);
                 continue;
@@ -535,7 +380,9 @@ impl RedisSession {
             while let Some(next) = rest.next_if(|next| self.is_for(keyspace_index, next)) {
                 chunk.push(next);
             }
+
             let chunk_len = chunk.len();
+            self.summary.part_start = replies.len();
             match self.execute_in(keyspace_index, Request::Commands(chunk)).await {
                 Ok(Response::Replies(mut some)) => {
                     if rest.peek().is_some() {
@@ -552,8 +399,9 @@ impl RedisSession {
                 Ok(_) => unreachable!("commands have replies"),
                 Err(failure) => {
                     // Earlier commands are done, and later ones are not started.
-                    self.summary.note_failure(failure);
-                    replies.resize(count, failure.reply());
+                    for position in replies.len()..count {
+                        replies.push(self.fail(position, failure));
+                    }
                     break;
                 }
             }
@@ -568,7 +416,7 @@ impl RedisSession {
         commands: Vec<Command>,
         is_strict: bool,
     ) -> Result<Response, CommandFailure> {
-        if let Some(refusal) = commands.iter().find_map(|command| self.admit(command).err()) {
+        if let Some(refusal) = commands.iter().find_map(|command| self.reject(0, command)) {
             return Ok(Response::Replies(vec![refusal]));
         }
         let databases =
@@ -580,19 +428,6 @@ impl RedisSession {
             return Ok(Response::Replies(vec![Reply::error(text)]));
         }
         self.execute_in(keyspace_index, Request::Transaction { watched, commands, is_strict }).await
-    }
-}
-
-/// Adds the quota to an error that names only `maxmemory`, as in Redis. Clients recognize its
-/// beginning.
-fn name_quota(reply: &mut Reply, quota_bytes: u64) {
-    if let Reply::Error(text) = reply
-        && text.ends_with(ResourceLimit::Memory.reason().as_bytes())
-    {
-        let advice = format!(
-            " The keyspace has a quota of {quota_bytes} bytes: delete keys, or raise quota_bytes"
-        );
-        *text = [&text[..], advice.as_bytes()].concat().into();
     }
 }
 
@@ -688,42 +523,36 @@ impl Session for RedisSession {
         if !self.has_rights(id, |rights| !rights.is_empty()) {
             return Err(CommandFailure::ChannelNotPermitted);
         }
-        let admitted = self.check_quotas(self.databases.index(database), 1).await;
-        if let Err(failure) = admitted {
-            self.keyspace(database).count_errors(
-                "publish",
-                RefusalCause::Quota,
-                1,
-                &failure.to_string(),
-            );
+
+        let keyspace_index = self.databases.index(database);
+        if let Err(failure) = self.check_quotas(keyspace_index, 1) {
+            Box::pin(self.pace(keyspace_index, 1, failure)).await;
+            let label = Label::named("publish", database);
+            self.record_failure(Some(label), "publish", database, Failure::of_command(failure));
+            return Err(failure);
         }
-        admitted.map(|_| id)
+        Ok(id)
     }
 
     fn audit(&self, name: &str, database: u16, arguments: &[Bytes], reply: Option<&Reply>) {
-        let is_denial = |text: &Bytes| text.starts_with(b"NOPERM") || text.starts_with(b"NOAUTH");
+        let reply = reply.unwrap_or(&Reply::OK);
+        let action = || name.replace('|', " ");
+        if let Some(denial) = Failure::of_denial(reply) {
+            // The successes of these commands do not count for a keyspace, so neither does this.
+            let keys = audit_targets(name, arguments).cloned().collect();
+            return self.record_failure(None, &action(), database, Failure { keys, ..denial });
+        }
+
         let kind = match name {
-            _ if matches!(reply, Some(Reply::Error(text)) if is_denial(text)) => AuditKind::Refusal,
             "client|pause" | "client|unpause" | "config|set" | "monitor" | "acl|setuser"
             | "acl|deluser" => AuditKind::Change,
             "client|kill" | "sync" => AuditKind::Keyspace,
             _ => return,
         };
         self.store.handle.audit().record(kind, || {
-            // Values and rules can be passwords.
-            let is_target = |position: usize| match name {
-                "config|set" => position.is_multiple_of(2),
-                "acl|setuser" => position == 0,
-                _ => name == "acl|deluser",
-            };
-            let targets =
-                arguments.iter().skip(2).enumerate().filter(|(position, _)| is_target(*position));
-            let event = self.audit_event(
-                &name.replace('|', " "),
-                database,
-                targets.map(|(_, name)| audit_name(name)).collect(),
-            );
-            AuditEvent { outcome: audit::outcome_of(reply.unwrap_or(&Reply::OK)), ..event }
+            let targets = audit_targets(name, arguments).map(|name| audit_name(name)).collect();
+            let event = self.audit_event(&action(), database, targets);
+            AuditEvent { outcome: audit::outcome_of(reply), ..event }
         });
     }
 
@@ -803,10 +632,11 @@ impl Session for RedisSession {
         let principal = principal
             .map_err(|_| AuthFailure::CommandFailure(RequestFailure::Overloaded.into()))?;
         let Some(user) = principal.user(auth) else {
-            let event =
-                AuditEvent { outcome: "WRONGPASS".to_owned(), ..principal.audit_event("AUTH") };
-            tracing::info!(user = event.user, "login failed: wrong password");
-            self.store.handle.audit().record(AuditKind::Refusal, || event);
+            tracing::info!(user = principal.claimed_name(), "login failed: wrong password");
+            let failure = Failure::refused(Cause::LoginFailed, ReplyCode::WrongPassword.name());
+            let request =
+                outcome::Request { principal: Some(&principal), ..self.request("AUTH", None) };
+            outcome::record(request, Outcome::Failed(&failure));
             return Err(AuthFailure::Wrong);
         };
         let homes = Homes::new(user.homes.clone());
@@ -815,7 +645,8 @@ impl Session for RedisSession {
             self.store.databases(&homes).keyspaces.first().filter(|_| !homes.is_empty())
             && let Err(quota) = home.admit(&mut self.permits, 0)
         {
-            home.count_errors("auth", RefusalCause::Quota, 1, &quota.to_string());
+            let failure = Failure::of_command(CommandFailure::OverQuota(quota));
+            outcome::record(self.request("auth", Some(home)), Outcome::Failed(&failure));
             home.pace_refusal(1).await;
             return Err(AuthFailure::CommandFailure(CommandFailure::OverQuota(quota)));
         }
@@ -869,33 +700,73 @@ impl Session for RedisSession {
     #[inline]
     fn begin(&mut self, now: Instant, request: &mut Request) -> Option<(Response, Duration)> {
         self.follow_catalog();
-        let index = self.plain_keyspace(request)?;
-        match self.databases.keyspaces[index].begin_redis(
-            now,
-            request,
-            self.seen.session_position(index),
-        ) {
-            Ok((response, took)) => {
-                self.count_inline(index, request, &response, took);
-                return Some((response, took));
-            }
-            Err(pending) => self.pending = Some((index, pending)),
+        let Request::Commands(commands) = &*request else { return None };
+        let index = self.databases.index(commands.first()?.database());
+
+        // `execute` waits for the end of a pause, and replies to each command that is rejected.
+        if !self.has_default_options(index, commands)
+            || self.store.handle.pubsub().pause_left(false).is_some()
+            || !commands.iter().all(|command| self.is_for(index, command))
+        {
+            return None;
         }
-        None
+        let follow_up = match self.admit(index, request) {
+            Ok(follow_up) => follow_up,
+            refused => {
+                self.begun = Some((index, refused));
+                return None;
+            }
+        };
+
+        let position = self.seen.session_position(index);
+        let (mut response, took) =
+            match self.databases.keyspaces[index].begin_redis(now, request, position) {
+                Ok(done) => done,
+                Err(pending) => {
+                    self.begun = Some((index, Ok(follow_up)));
+                    self.pending = Some(pending);
+                    return None;
+                }
+            };
+
+        if follow_up.is_some()
+            || !self.try_record_successes(index, request.commands(), &response, took)
+        {
+            self.summary.begin(request);
+            self.summary.took = Some(took);
+            self.summary.executed = took;
+            self.finish(index, follow_up, false, Ok(&mut response));
+            self.record_response(Ok(&response));
+        }
+        Some((response, took))
     }
 
     async fn execute(&mut self, request: Request) -> Result<Response, CommandFailure> {
         self.summary.begin(&request);
-        let response = match &self.pending {
-            Some((keyspace_index, _)) => self.send(*keyspace_index, request).await,
+        let response = match self.begun.take() {
+            Some((index, admission)) => self.execute_admitted(index, request, admission).await,
             None if request.waiting().is_some() => {
                 Box::pin(self.wait_while_permitted(request)).await
             }
             None => self.execute_any(request).await,
         };
-        self.count(response.as_ref());
+        self.record_response(response.as_ref());
         response
     }
+}
+
+/// The arguments of a server command that the audit log shows. Values and rules can be passwords.
+fn audit_targets<'a>(
+    name: &str,
+    arguments: &'a [Bytes],
+) -> impl Iterator<Item = &'a Bytes> + use<'a> {
+    let (step, count) = match name {
+        "config|set" => (2, usize::MAX),
+        "acl|setuser" => (1, 1),
+        "acl|deluser" => (1, usize::MAX),
+        _ => (1, 0),
+    };
+    arguments.iter().skip(2).step_by(step).take(count)
 }
 
 /// Converts a failure to the client's error. `may_be_ahead`: the node may lack what the session has
@@ -920,12 +791,6 @@ fn explain(
         (RequestFailure::NotApplied, _) if has_no_leader() => RequestFailure::NoLeader.into(),
         (failure, _) => failure.into(),
     }
-}
-
-/// Converts between the versions of a keyspace and those that the connection keeps. So they match
-/// no version in another keyspace, and `EXEC` fails after an undo or a conversion.
-fn bind(watched: &mut [Watched], keyspace: GroupId) {
-    watched.iter_mut().for_each(|watched| watched.epoch ^= u64::from(keyspace.0) << 32);
 }
 
 /// Returns when the keyspace serves no clients, and no conversion has replaced it.

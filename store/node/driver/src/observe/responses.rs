@@ -38,6 +38,8 @@ pub struct Responses {
     /// Successful requests, until the monitor takes them.
     pub reads: AtomicU64,
     pub writes: AtomicU64,
+    /// Logins with a wrong name or password. Only the default keyspace has users.
+    failed_logins: AtomicU64,
     refusals: Mutex<BTreeMap<RefusalCause, (u64, String)>>,
 }
 
@@ -49,6 +51,7 @@ impl Default for Responses {
             durations: Histogram::new(Duration::from_micros(250), 16),
             reads: AtomicU64::new(0),
             writes: AtomicU64::new(0),
+            failed_logins: AtomicU64::new(0),
             refusals: Mutex::default(),
         }
     }
@@ -78,6 +81,15 @@ impl Responses {
         let printable =
             || error.chars().filter(|char| !char.is_control()).take(ERROR_LEN_MAX_CHARS).collect();
         self.refusals.hold().entry(cause).or_insert_with(|| (0, printable())).0 += count;
+    }
+
+    pub fn add_failed_login(&self) {
+        self.failed_logins.fetch_add(1, Relaxed);
+    }
+
+    /// The number of logins with a wrong name or password, over all protocols.
+    pub fn failed_logins(&self) -> u64 {
+        self.failed_logins.load(Relaxed)
     }
 
     /// The errors since the last call: their number, and the text of the first one.

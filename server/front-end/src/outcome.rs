@@ -1,0 +1,119 @@
+//! The end of each request, for all protocols.
+//!
+//! **Problem:** if each protocol counts and audits by itself, the same failure has different
+//! consequences over gRPC, HTTP and Redis, or with and without a login.
+//!
+//! **Idea:** a protocol only describes the [`Request`] and its [`Outcome`]. [`record`] decides what
+//! is counted and audited. After that, the protocol encodes the response.
+//!
+//! | protocol | its caller of [`record`] | its errors |
+//! |---|---|---|
+//! | gRPC and JSON | `requests/exchange.rs` | `CallError` |
+//! | HTTP | `Arrival::record` in `requests/gate.rs` | `ErrorCode` |
+//! | Redis, also over HTTP | `redis/session/recording.rs` | `CommandFailure`, `ReplyCode` |
+//!
+//! **Invariant:** no other code counts a response, or writes a refusal to the audit log. A success
+//! allocates nothing, unless it is a sample.
+//!
+//! Source: ADR 67.
+
+use crate::access::Principal;
+use crate::failure::{Cause, Failure};
+use quorate_driver::{AuditEvent, AuditKind, CLIENT_SAMPLED_ONE_IN, Handle, Keyspace, audit_name};
+use quorate_node::RefusalCause;
+use quorate_tls::ClientAddress;
+use std::time::Duration;
+
+/// A request that has ended.
+#[derive(Clone, Copy)]
+pub(crate) struct Request<'a> {
+    pub handle: &'a Handle,
+    /// Its name in metrics.
+    pub command: &'static str,
+    /// The keyspace that it counts for. `None` if its client was not admitted, because an anonymous
+    /// client must not cause a finding. It is audited in any case.
+    pub keyspace: Option<&'a Keyspace>,
+    /// `None` if the node does not know it, as for a connection that it refuses.
+    pub principal: Option<&'a Principal>,
+    pub address: &'a Option<ClientAddress>,
+    /// Its name in the audit log.
+    pub action: &'a str,
+    /// The keyspace in the audit log. It need not exist.
+    pub keyspace_name: Option<&'a [u8]>,
+}
+
+/// How a request has ended.
+pub(crate) enum Outcome<'a> {
+    Succeeded {
+        is_read: bool,
+        /// More than 1 for equal commands in a pipeline.
+        count: usize,
+        /// `None` if it may have waited on purpose.
+        took: Option<Duration>,
+    },
+    Failed(&'a Failure),
+}
+
+impl<'a> Request<'a> {
+    /// A request whose client is not known.
+    #[inline]
+    pub fn new(handle: &'a Handle, command: &'static str, keyspace: Option<&'a Keyspace>) -> Self {
+        Request {
+            handle,
+            command,
+            keyspace,
+            principal: None,
+            address: &None,
+            action: command,
+            keyspace_name: None,
+        }
+    }
+}
+
+/// Counts a request for metrics and health, and audits it if its client was denied.
+#[inline]
+pub(crate) fn record(request: Request<'_>, outcome: Outcome<'_>) {
+    match outcome {
+        Outcome::Succeeded { is_read, count, took } => {
+            let Some(keyspace) = request.keyspace else { return };
+            let is_sample = keyspace.count_successes(request.command, is_read, count, took);
+            if is_sample {
+                add_sample(request, keyspace, count);
+            }
+        }
+        Outcome::Failed(failure) => record_failure(request, failure),
+    }
+}
+
+/// Records a connection that was closed at once, because too many are open.
+pub(crate) fn record_refused_connection(handle: &Handle, keyspace: &Keyspace, quote: &'static str) {
+    let failure = Failure::refused(RefusalCause::Connections, quote);
+    record(Request::new(handle, "connect", Some(keyspace)), Outcome::Failed(&failure));
+}
+
+#[cold]
+fn add_sample(request: Request<'_>, keyspace: &Keyspace, count: usize) {
+    let Some(principal) = request.principal else { return };
+    let requester = principal.requester(request.address, keyspace);
+    request.handle.meters().clients.add_requests(requester, count as u64 * CLIENT_SAMPLED_ONE_IN);
+}
+
+fn record_failure(request: Request<'_>, failure: &Failure) {
+    if failure.cause == Cause::LoginFailed {
+        // Users belong to the default keyspace. Health does not see this count.
+        request.handle.default_keyspace().responses().add_failed_login();
+    } else if let Some(keyspace) = request.keyspace {
+        keyspace.count_errors(request.command, failure.cause.for_health(), 1, &failure.quote);
+    }
+
+    if failure.cause.is_denial()
+        && let Some(principal) = request.principal
+    {
+        request.handle.audit().record(AuditKind::Refusal, || AuditEvent {
+            keyspace: request.keyspace_name.map(audit_name),
+            targets: failure.keys.iter().map(|key| audit_name(key)).collect(),
+            outcome: failure.audit_outcome(),
+            ..principal.audit_event(request.action)
+        });
+    }
+}
