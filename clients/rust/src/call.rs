@@ -23,6 +23,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::error::{Delivery, delivery, is_cut_off};
 use crate::once::{self, Allocation, Number, Once};
+use crate::reason::Reason;
 use crate::{Config, Error, Routing, config, pb};
 
 /// Selects the keyspace of a request.
@@ -195,16 +196,16 @@ impl Core {
             let number =
                 if call.may_be_numbered { self.number(call, deadline).await? } else { None };
             let outcome = self.attempts(call, deadline, number.as_ref(), send).await;
-            let message = match &outcome {
+            let reason = match &outcome {
                 Err(Error::Refused { source, .. } | Error::OutcomeUnknown { source, .. }) => {
-                    source.message()
+                    Reason::of(source)
                 }
                 _ => return outcome,
             };
-            let is_gone = number.as_ref().is_some_and(|number| number.session_is_gone(message));
+            let is_gone = number.as_ref().is_some_and(|number| number.session_is_gone(reason));
             match outcome {
                 Err(Error::Refused { .. }) if is_gone && !is_last => {}
-                Err(Error::Refused { source, .. }) if once::was_done(source.message()) => {
+                Err(Error::Refused { source, .. }) if reason == Some(Reason::ResponseNotKept) => {
                     return Err(Error::ResponseLost { call: call.name, source });
                 }
                 _ => return outcome,
@@ -342,7 +343,7 @@ impl Core {
             }
             if !repeats {
                 // The result of the last attempt says nothing about earlier ones.
-                let speaks_for_all = !may_be_done || once::was_done(status.message());
+                let speaks_for_all = !may_be_done || Reason::ResponseNotKept.explains(&status);
                 return Err(call
                     .failed(status, if speaks_for_all { delivery } else { Delivery::NoResponse }));
             }
@@ -440,7 +441,7 @@ impl Core {
         };
         match self.attempts(Rpc::read("authenticate"), deadline, None, &send).await {
             // So clients can have their passwords before access control is enabled.
-            Err(Error::Refused { source, .. }) if source.message().ends_with("is not enabled") => {
+            Err(Error::Refused { source, .. }) if Reason::AuthNotEnabled.explains(&source) => {
                 Ok(())
             }
             done => done,
@@ -453,10 +454,11 @@ impl Core {
 
     /// Whether the client should log in again.
     pub(crate) fn token_was_rejected(&self, status: &Status) -> bool {
-        let stale = ["user name is empty", "invalid auth token", "revision of auth store is old"];
-        self.config.user.is_some()
-            && (status.code() == Code::Unauthenticated
-                || stale.iter().any(|text| status.message().ends_with(text)))
+        let is_stale = matches!(
+            Reason::of(status),
+            Some(Reason::UserNameEmpty | Reason::InvalidToken | Reason::AuthRevisionOld)
+        );
+        self.config.user.is_some() && (status.code() == Code::Unauthenticated || is_stale)
     }
 }
 

@@ -4,6 +4,8 @@ use std::error::Error as _;
 
 use tonic::{Code, ConnectError, Status};
 
+use crate::reason::Reason;
+
 /// Why a call has no result.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -143,7 +145,7 @@ pub(crate) fn delivery(status: &Status) -> Delivery {
     }
     match status.code() {
         // etcd rejects this before it proposes anything, but with the code for unexpected errors.
-        Code::Unknown if status.message().ends_with("too many requests") => Delivery::Refused,
+        Code::Unknown if Reason::TooManyRequests.explains(status) => Delivery::Refused,
         _ if is_cut_off(status) => Delivery::NeverSent,
         Code::Unavailable
         | Code::DeadlineExceeded
@@ -157,13 +159,13 @@ pub(crate) fn delivery(status: &Status) -> Delivery {
 
 /// Whether the server has refused a call because it reaches no majority.
 pub(crate) fn is_cut_off(status: &Status) -> bool {
-    status.code() == Code::Unavailable
-        && status.message().contains("cannot reach a majority, so nothing was done")
+    Reason::NoMajority.explains(status)
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Code, ConnectError, Delivery, Status, delivery};
+    use crate::reason::named;
 
     fn check(status: &Status, expect: Delivery) {
         assert_eq!(delivery(status), expect, "{status:?}");
@@ -173,7 +175,7 @@ mod tests {
     fn only_what_the_server_says_is_a_refusal() {
         check(&Status::unavailable("etcdserver: request timed out"), Delivery::NoResponse);
         let cut_off = "etcdserver: no leader: this member cannot reach a majority, so nothing was done; use another";
-        check(&Status::unavailable(cut_off), Delivery::NeverSent);
+        check(&named(Status::unavailable(cut_off), "no-majority"), Delivery::NeverSent);
         check(&Status::unknown("raft proposal dropped"), Delivery::NoResponse);
         check(&Status::unknown("etcdserver: too many requests"), Delivery::Refused);
         check(

@@ -1,6 +1,7 @@
 //! Calls with JSON responses, on the same port and connections.
 
 use crate::call::{Core, Rpc, SESSION_HEADER, locked};
+use crate::reason::named;
 use crate::{CallFuture, Error};
 use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode, header};
@@ -28,10 +29,12 @@ pub(crate) struct Message {
 /// A session's newest token; empty at first.
 pub(crate) type Session = Arc<Mutex<HeaderValue>>;
 
-/// The error text of the node.
+/// The error of the node.
 #[derive(serde::Deserialize)]
 struct Refusal {
     detail: String,
+    #[serde(default)]
+    code: String,
 }
 
 /// Makes a call and parses its response.
@@ -93,9 +96,10 @@ async fn send(
     if status.is_success() || status == StatusCode::TOO_MANY_REQUESTS {
         return Ok(Response::new(body));
     }
-    let reason = serde_json::from_slice(&body)
-        .map_or_else(|_| status.to_string(), |refusal: Refusal| refusal.detail);
-    Err(match status.as_u16() {
+
+    let Refusal { detail: reason, code } = serde_json::from_slice(&body)
+        .unwrap_or_else(|_| Refusal { detail: status.to_string(), code: String::new() });
+    let error = match status.as_u16() {
         401 => Status::unauthenticated(reason),
         403 => Status::permission_denied(reason),
         404 => Status::not_found(reason),
@@ -105,7 +109,8 @@ async fn send(
         503 => Status::unavailable(reason),
         500.. => Status::deadline_exceeded(reason),
         _ => Status::invalid_argument(reason),
-    })
+    };
+    Err(named(error, &code))
 }
 
 fn broken(error: tonic::transport::Error) -> Status {

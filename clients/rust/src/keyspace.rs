@@ -4,6 +4,7 @@
 use crate::Error;
 use crate::call::{Core, Rpc};
 use crate::json::{self, Message, Session};
+use crate::reason::Reason;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::sync::{Arc, Mutex};
-use tonic::{Code, Status};
+use tonic::Status;
 
 /// The names of keyspaces contain hyphens.
 const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
@@ -54,9 +55,7 @@ impl Keyspace {
         let name = call.name;
         let found: Found =
             match self.send_request(call, Method::GET, key.as_ref(), Bytes::new()).await {
-                Err(Error::Refused { source, .. })
-                    if source.code() == Code::NotFound && source.message() == "no such key" =>
-                {
+                Err(Error::Refused { source, .. }) if Reason::KeyNotFound.explains(&source) => {
                     return Ok(None);
                 }
                 found => found?,

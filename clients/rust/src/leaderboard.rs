@@ -7,6 +7,7 @@ pub use ingest::{Ended, Ingest, NotTaken, Undelivered};
 use crate::Error;
 use crate::call::{Core, Rpc};
 use crate::json::{self, Message};
+use crate::reason::Reason;
 use bytes::Bytes;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -15,7 +16,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
-use tonic::Code;
 
 /// How a new score is combined with the existing one.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize)]
@@ -246,11 +246,7 @@ impl Leaderboard {
 /// Converts "not found" to `None`.
 fn found<T>(response: Result<T, Error>) -> Result<Option<T>, Error> {
     match response {
-        Err(Error::Refused { source, .. })
-            if source.code() == Code::NotFound && source.message() == "no such player" =>
-        {
-            Ok(None)
-        }
+        Err(Error::Refused { source, .. }) if Reason::PlayerNotFound.explains(&source) => Ok(None),
         response => response.map(Some),
     }
 }

@@ -38,6 +38,7 @@ mod lease;
 mod lock;
 mod once;
 mod rate_limit;
+mod reason;
 mod record_store;
 mod snapshot;
 mod txn;

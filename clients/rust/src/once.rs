@@ -9,16 +9,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
+use crate::reason::Reason;
+
 /// The metadata for a write's number, and for the session's id when it is opened.
 pub(crate) const HEADER: &str = "quorate-write";
 /// Requests a session.
 pub(crate) const OPEN: &str = "open";
 /// How far a number may be above the acknowledged one. The cluster's limit is 256.
 const WINDOW: u64 = 200;
-/// The cluster's error text if the session does not exist (anymore).
-const NO_SESSION: &str = "no such write session";
-/// The cluster's error text if the response was not kept.
-const NOT_KEPT: &str = "done before; its response was too large to keep";
 
 #[derive(Default)]
 enum Session {
@@ -130,10 +128,10 @@ impl Number<'_> {
         text.parse().expect("an id that came in a header, and digits")
     }
 
-    /// Whether this error text means that the session has expired. The next number then belongs to
+    /// Whether this error means that the session has expired. The next number then belongs to
     /// a new session.
-    pub(crate) fn session_is_gone(&self, message: &str) -> bool {
-        let is_gone = message.contains(NO_SESSION);
+    pub(crate) fn session_is_gone(&self, reason: Option<Reason>) -> bool {
+        let is_gone = reason == Some(Reason::WriteSessionNotFound);
         if is_gone {
             self.once.forget(&self.session);
         }
@@ -150,14 +148,9 @@ impl Drop for Number<'_> {
     }
 }
 
-/// Whether this error text means that the write was applied before, but its response is lost.
-pub(crate) fn was_done(message: &str) -> bool {
-    message.contains(NOT_KEPT)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Allocation, HEADER, Number, Once, WINDOW};
+    use super::{Allocation, HEADER, Number, Once, Reason, WINDOW};
     use tonic::metadata::MetadataMap;
 
     fn open(once: &Once, id: &'static str) {
@@ -206,11 +199,11 @@ mod tests {
         open(&once, "1");
         let first = number(&once);
         let second = number(&once);
-        assert!(!first.session_is_gone("key is not provided"));
-        assert!(first.session_is_gone("etcdserver: no such write session; …"));
+        assert!(!first.session_is_gone(None));
+        assert!(first.session_is_gone(Some(Reason::WriteSessionNotFound)));
         assert!(matches!(once.next(), Allocation::MustOpen));
         open(&once, "2");
-        assert!(second.session_is_gone("no such write session"));
+        assert!(second.session_is_gone(Some(Reason::WriteSessionNotFound)));
         drop((first, second));
         assert_eq!(number(&once).header(), "2/1/0", "the new one is left alone");
     }

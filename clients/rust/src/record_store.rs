@@ -1,6 +1,7 @@
 //! Any etcd v3 endpoint as the store behind sagas, and behind other programs that need transactions
 //! and leases.
 
+use crate::reason::Reason;
 use crate::{Client, Compare, Error, Keys, Op, Txn, pb};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_record_store::{
@@ -20,14 +21,12 @@ fn failure(error: Error) -> RecordStoreError {
     }
 }
 
-/// Errors that end when a user logs in again, or when the endpoint gets a vote.
-const PASSING: [&str; 3] =
-    ["revision of auth store is old", "user name is empty", "rpc not supported for learner"];
-
 /// Whether the endpoint will return this error again for the same request.
 fn is_refusal(error: &Error) -> bool {
     let Error::Refused { source, .. } = error else { return false };
-    if PASSING.iter().any(|text| source.message().ends_with(text)) {
+    let reason = Reason::of(source);
+    // These end when the user logs in again, or when the endpoint gets a vote.
+    if matches!(reason, Some(Reason::AuthRevisionOld | Reason::UserNameEmpty | Reason::Learner)) {
         return false;
     }
     match source.code() {
@@ -37,7 +36,7 @@ fn is_refusal(error: &Error) -> bool {
         | Code::OutOfRange
         | Code::Unimplemented => true,
         // The same code means that the disk is full, or that there are too many requests.
-        Code::ResourceExhausted => source.message().contains("larger than max"),
+        Code::ResourceExhausted => reason == Some(Reason::MessageTooLarge),
         _ => false,
     }
 }

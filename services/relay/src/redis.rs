@@ -84,6 +84,24 @@ pub(crate) fn is_rejection(error: &str) -> bool {
         && !NOT_THE_COMMAND.iter().any(|start| error.starts_with(start))
 }
 
+/// A rejection of `XINFO STREAM` that a consumer expects. Both have the code `ERR`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum StreamError {
+    NoSuchKey,
+    /// The response would exceed a limit of Quorate.
+    TooLong,
+}
+
+impl StreamError {
+    pub(crate) fn of(rejection: &str) -> Option<StreamError> {
+        if rejection.starts_with("ERR no such key") {
+            Some(StreamError::NoSuchKey)
+        } else {
+            rejection.starts_with("ERR nothing was done").then_some(StreamError::TooLong)
+        }
+    }
+}
+
 /// What a [rejection](is_rejection) is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Subject {

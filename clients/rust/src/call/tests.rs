@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Core, MAX_ATTEMPTS, Rpc, SESSION_HEADER};
 use crate::once::HEADER;
+use crate::reason::named;
 use crate::{Config, Error, Routing};
 
 fn core(endpoints: usize, timeout: Duration) -> Core {
@@ -162,8 +163,7 @@ async fn the_newest_session_token_is_carried_on() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_need_not_wait_for_its_only_endpoint_to_reach_a_majority() {
-    let cut_off =
-        || Status::unavailable("this member cannot reach a majority, so nothing was done");
+    let cut_off = || named(Status::unavailable("nothing was done"), "no-majority");
     for (endpoints, waits, expect) in
         [(1, false, 1), (1, true, MAX_ATTEMPTS), (2, false, MAX_ATTEMPTS)]
     {

@@ -5,7 +5,7 @@ use super::bookmark::Bookmark;
 use super::connection::Connection;
 use super::message::{Gap, Message};
 use super::trimming::{EntryId, Totals};
-use crate::redis::RedisServer;
+use crate::redis::{RedisServer, StreamError};
 use crate::target::saga_header;
 use quorate_resp::Reply;
 use quorate_trace::TRACEPARENT;
@@ -24,8 +24,6 @@ const CHECKSUM: char = '~';
 const EVENT_FIELDS: [&str; 4] = ["id", "aggregatetype", "aggregateid", "type"];
 /// The fields of such an entry that Kafka has as the topic, the key and the value.
 const NOT_HEADERS: [&str; 3] = ["aggregatetype", "aggregateid", "payload"];
-/// How the error begins if a response would be too long.
-const TOO_LONG: &str = "ERR nothing was done";
 
 pub struct Stream {
     connection: Connection,
@@ -149,12 +147,18 @@ impl Stream {
         let fields =
             match self.connection.send_request(&[b"XINFO", b"STREAM", self.key.as_bytes()]).await {
                 Ok(Reply::Array(fields)) => fields,
-                Err(Failure::Final(reason)) if reason.starts_with("ERR no such key") => {
+                Err(Failure::Final(reason))
+                    if StreamError::of(&reason) == Some(StreamError::NoSuchKey) =>
+                {
                     return Ok(Totals { added: Some(0), ..Totals::default() });
                 }
                 // The response contains the first and the last entry. A later one shows what is
                 // lost.
-                Err(Failure::Final(reason)) if reason.starts_with(TOO_LONG) => Vec::new(),
+                Err(Failure::Final(reason))
+                    if StreamError::of(&reason) == Some(StreamError::TooLong) =>
+                {
+                    Vec::new()
+                }
                 other => other.map(|_| Vec::new())?,
             };
         let mut totals = Totals::default();
@@ -181,9 +185,8 @@ impl Stream {
             let request =
                 [b"XREAD", b"COUNT", count.as_bytes(), b"BLOCK", WAIT_MS, b"STREAMS", key, from];
             match self.connection.send_request(&request).await {
-                Err(Failure::Final(reason))
-                    if reason.starts_with(TOO_LONG) && self.read_max > 1 =>
-                {
+                // The response may be too long. Any other error comes again for a single entry.
+                Err(Failure::Final(_)) if self.read_max > 1 => {
                     self.read_max /= 2;
                 }
                 reply => break reply?,
