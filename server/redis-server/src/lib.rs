@@ -32,6 +32,7 @@ mod memory;
 mod monitors;
 mod outages;
 mod port;
+mod refused_watches;
 mod reply_code;
 mod separation;
 mod server_command;

@@ -2,6 +2,7 @@
 
 use super::Connection;
 use crate::commands::connection;
+use crate::refused_watches::RefusedWatches;
 use crate::reply_code::ABORTED_BECAUSE;
 use crate::state::ReplyMode;
 use crate::store::{Session, Store};
@@ -68,6 +69,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Ends all watches, and returns them.
     pub(super) fn take_watched(&mut self) -> Vec<Watched> {
+        self.refused_watches = RefusedWatches::None;
         self.wire.watched_len_bytes = 0;
         self.state.connected().seen().watched = 0;
         std::mem::take(&mut self.watched).into_values().collect()
@@ -86,8 +88,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Some(Reply::error("ERR EXEC without MULTI"));
         };
         self.note_queued();
+        let is_aborted = transaction.is_aborted || !self.refused_watches.is_empty();
         let watched = self.take_watched();
-        if transaction.is_aborted {
+        if is_aborted {
             return Some(Reply::error(
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
@@ -187,11 +190,25 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if self.transaction.is_some() {
             return Reply::error("ERR WATCH inside MULTI is not allowed");
         }
+
+        let keys = &arguments[1..];
+        let reply = self.watch_keys(keys).await;
+        if reply.is_error() {
+            self.refused_watches.on_refused(self.state.database, keys);
+        } else {
+            self.refused_watches.on_accepted(self.state.database, keys);
+        }
+        reply
+    }
+
+    async fn watch_keys(&mut self, keys: &[Bytes]) -> Reply {
         let database = self.state.database;
-        if let Some(moved) = self.moved(database, false, arguments.get(1)) {
+        if let Some(moved) = self.moved(database, false, keys.first()) {
             return moved;
         }
-        let keys = arguments[1..].iter().map(|key| (database, Bytes::copy_from_slice(key)));
+
+        // A key that is watched already keeps its older version.
+        let keys = keys.iter().map(|key| (database, Bytes::copy_from_slice(key)));
         let keys: Vec<_> = keys.filter(|key| !self.watched.contains_key(key)).collect();
         if keys.is_empty() {
             return Reply::OK;

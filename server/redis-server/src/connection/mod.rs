@@ -20,6 +20,7 @@ use crate::client_memory::MemoryGuard;
 use crate::commands::{client, cluster, config, is, unsupported};
 use crate::failure::CommandFailure;
 use crate::outages;
+use crate::refused_watches::RefusedWatches;
 use crate::server_command::{Run, ServerCommand, Step, flag};
 use crate::state::{ConnectionState, ReplyMode};
 use crate::store::{Client, Session, Store};
@@ -78,6 +79,7 @@ pub(crate) struct Connection<S: Store, T> {
     transaction: Option<Transaction>,
     /// By database and key.
     watched: BTreeMap<(u16, Bytes), Watched>,
+    refused_watches: RefusedWatches,
     subscriptions: Option<Box<Subscriptions<S>>>,
     /// Whether the commands of a transaction are being executed, none of which may wait.
     is_in_exec: bool,
@@ -111,6 +113,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             chunk_len_bytes: 0,
             transaction: None,
             watched,
+            refused_watches: RefusedWatches::default(),
             subscriptions: None,
             is_in_exec: false,
             now: Instant::now(),
@@ -310,16 +313,13 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 return self.refuse(&unknown).await;
             }
         };
-        if self.session.user().is_none() && !command.is_allowed_before_auth() {
-            self.session.audit(command.name, self.state.database, &[], Some(&unauthenticated()));
-            return self.refuse_own(&request[0], &unauthenticated()).await;
-        }
-        if !command.is_allowed_before_auth()
-            && !self.session.may_run(self.state.database, command.name)
-        {
-            let refusal = CommandFailure::CommandNotPermitted { command: command.name }.reply();
-            self.session.audit(command.name, self.state.database, &[], Some(&refusal));
-            return self.refuse_own(&request[0], &refusal).await;
+
+        if let Some(denial) = self.denial(command) {
+            self.session.audit(command.name, self.state.database, &[], Some(&denial));
+            if matches!(command.run, Run::Step(Step::Watch)) {
+                self.refused_watches.on_refused(self.state.database, &request[1..]);
+            }
+            return self.refuse_own(&request[0], &denial).await;
         }
         if let Some(refusal) = self.refuse_if_subscribed(command.name) {
             return self.refuse(&refusal).await;
@@ -341,6 +341,19 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.append_reply(&reply);
         }
         Ok(())
+    }
+
+    /// The error, if the client must log in for this command, or its user may not run it.
+    fn denial(&self, command: &ServerCommand) -> Option<Reply> {
+        if command.is_allowed_before_auth() {
+            None
+        } else if self.session.user().is_none() {
+            Some(unauthenticated())
+        } else if self.session.may_run(self.state.database, command.name) {
+            None
+        } else {
+            Some(CommandFailure::CommandNotPermitted { command: command.name }.reply())
+        }
     }
 
     /// The client speaks HTTP: a web page can make a browser send requests to this port. As in

@@ -133,8 +133,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     fn may_join_transaction(&mut self) -> bool {
         let is_alone = self.batch.is_empty() && self.wire.input.buffer().is_empty();
-        let Some(transaction) =
-            self.transaction.as_ref().filter(|_| !is_alone && self.watched.is_empty())
+        let is_unconditional = self.watched.is_empty() && self.refused_watches.is_empty();
+        let Some(transaction) = self.transaction.as_ref().filter(|_| !is_alone && is_unconditional)
         else {
             return false;
         };

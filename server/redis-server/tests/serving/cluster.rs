@@ -52,6 +52,25 @@ fn the_first_key_of_a_transaction_chooses_the_node() {
 }
 
 #[test]
+fn exec_fails_after_a_refused_watch() {
+    let (leader, follower) = pair();
+    let moved = format!("-MOVED 12182 {}\r\n", leader.address);
+    let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
+    let transaction = "MULTI\r\nINCR led-here\r\nEXEC\r\n";
+    let mut client = follower.connect();
+
+    // More input follows `EXEC`, so the transaction could join a batch.
+    client.check(
+        &format!("WATCH foo\r\n{transaction}PING\r\n"),
+        &format!("{moved}+OK\r\n+QUEUED\r\n{aborted}+PONG\r\n"),
+    );
+    client.check(transaction, "+OK\r\n+QUEUED\r\n*1\r\n:1\r\n");
+
+    client.check("WATCH foo\r\nUNWATCH\r\n", &format!("{moved}+OK\r\n"));
+    client.check(transaction, "+OK\r\n+QUEUED\r\n*1\r\n:2\r\n");
+}
+
+#[test]
 fn clients_learn_who_leads() {
     let (leader, follower) = pair();
     let port = leader.address.port();

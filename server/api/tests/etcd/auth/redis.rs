@@ -282,6 +282,10 @@ async fn a_user_learns_nothing_about_keys_and_channels_that_it_may_not_read() {
     for line in ["GET z", "MGET a z", "EVAL_RO x 1 z", "WATCH z", "MONITOR"] {
         assert!(ann.send_request(line).await.starts_with("-NOPERM"), "{line}");
     }
+    for line in ["MULTI", "SET a 1"] {
+        ann.send_request(line).await;
+    }
+    assert!(ann.send_request("EXEC").await.starts_with("-EXECABORT"), "its WATCH was refused");
     for line in ["MULTI", "GET a", "GET z"] {
         ann.send_request(line).await;
     }
