@@ -90,6 +90,7 @@ async fn accept(
     let handshakes = options.tls.clone().map(|acceptor| Arc::new(Handshakes::new(acceptor)));
     let server = Server::new(handle, options, &mut tasks);
     quorate_management::start(&server, &mut tasks);
+
     let permits = server.options.port_connections();
     let silent = permits.silent();
     let mut connections = JoinSet::new();
@@ -108,6 +109,7 @@ async fn accept(
             }
         }
     }
+
     drop(listener);
     server.stop();
     let all_closed = async { while connections.join_next().await.is_some() {} };
@@ -133,6 +135,7 @@ async fn connection(
         Ok(socket) => socket,
         Err(error) => return tracing::debug!(%error, "a connection was lost immediately"),
     };
+
     let mut closed = permit.stalled();
     let mut stopping = server.stopping();
     let spoke = tokio::select! {
@@ -145,6 +148,7 @@ async fn connection(
     if !spoke {
         return;
     }
+
     // With one type for both kinds of streams, the HTTP server is compiled once.
     let (stream, peer) = match handshakes {
         None => (Either::Left(socket), PeerIdentity(None)),
@@ -160,6 +164,7 @@ async fn connection(
             }
         }
     };
+
     let server = server.for_peer(&peer, permit);
     server.fairly(serve_connection(server.clone(), stream, peer)).await;
 }
@@ -179,6 +184,7 @@ where
     );
     let mut connection =
         pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), front));
+
     let has_calls = || client.has_open_calls();
     let ended = tokio::select! {
         ended = stream.run(connection.as_mut(), has_calls) => ended,
@@ -188,6 +194,7 @@ where
             stream.run(connection, has_calls).await
         }
     };
+
     match ended {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, "a connection ended"),

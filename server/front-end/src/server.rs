@@ -124,6 +124,7 @@ impl Server {
     pub fn new(handle: Handle, options: ServerOptions, tasks: &mut JoinSet<()>) -> Arc<Self> {
         let default = Arc::new(Served::new(handle.default_keyspace(), handle.timing()));
         let keyspaces = BTreeMap::from([(DEFAULT_KEYSPACE.to_owned(), default.clone())]);
+
         let reads = Budget::new(options.read_budget_len_bytes);
         let responses = Budget::with_minimum(options.response_budget_len_bytes);
         let messages = Budget::new(options.response_budget_len_bytes);
@@ -131,6 +132,7 @@ impl Server {
         let requests = Requests::new(options.request_budget_len_bytes);
         let decoded = Budget::new(options.request_budget_len_bytes);
         let records = Budget::new(options.response_budget_len_bytes);
+
         let snapshots = Arc::new(Semaphore::new(SNAPSHOTS_MAX));
         let stopping = watch::Sender::new(false);
         let counters = options.counters.clone();
@@ -138,11 +140,13 @@ impl Server {
         let clients = Arc::new(Clients::new(&options));
         let address = Ipv4Addr::UNSPECIFIED.into();
         let client = clients.of(&PeerIdentity(None), address);
+
         let tokens = Arc::new(Tokens::new(handle.cluster_id(), &options.auth));
         let passwords = Arc::new(Passwords::new(options.auth.bcrypt_cost));
         let command_keys = Arc::new(CommandKeys::new(&handle));
         let redis = RedisStore::new(&handle, options.auth.bcrypt_cost);
         tasks.spawn(redis.clone().measure_for_caches(options.memory.clone()));
+
         Arc::new(Server {
             handle,
             options: Arc::new(options),

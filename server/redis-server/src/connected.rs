@@ -164,6 +164,7 @@ impl Connected {
             fails_on_unblock: false,
             mailbox: None,
         };
+
         Connected {
             id,
             address,

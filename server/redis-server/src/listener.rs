@@ -53,12 +53,14 @@ pub async fn serve<S: Store>(
     let mut listener = listener.into();
     let address = listener.tcp_address().map_err(ServeError::Address)?;
     let port = Arc::new(Port::new(config, address, table::statistics()));
+
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last_round = Instant::now();
     let mut outages = Outages::default();
     let mut shutdown = pin!(shutdown);
     let mut rules = store.rules_revision();
+
     loop {
         tokio::select! {
             () = &mut shutdown => break,
@@ -67,7 +69,9 @@ pub async fn serve<S: Store>(
                 forget_tracked_keys(&store);
                 port.clients.end(|connected| {
                     let mailbox = connected.seen().mailbox.clone();
-                    mailbox.iter().filter_map(Weak::upgrade).for_each(|mailbox| mailbox.wake());
+                    if let Some(mailbox) = mailbox.as_ref().and_then(Weak::upgrade) {
+                        mailbox.wake();
+                    }
                     let login = connected.seen().login.clone();
                     login.is_some_and(|login| !store.accepts(&login))
                 });
@@ -88,6 +92,7 @@ pub async fn serve<S: Store>(
             }
         }
     }
+
     drop(listener);
     port.clients.end(|_| true);
     if tokio::time::timeout(port.config.shutdown_grace, port.clients.emptied()).await.is_err() {
@@ -157,18 +162,21 @@ fn admit<S: Store>(
         let _ = new.socket.send(b"-ERR max number of clients reached\r\n");
         return Ok(());
     };
+
     if let Some(time) = port.changeable.keepalive().filter(|_| new.is_tcp()) {
         let interval = (time / KEEPALIVE_PROBES).max(Duration::from_secs(1));
         let keepalive = socket2::TcpKeepalive::new().with_time(time).with_interval(interval);
         let keepalive = keepalive.with_retries(KEEPALIVE_PROBES);
         new.socket.set_tcp_keepalive(&keepalive)?;
     }
+
     let connected = entry.connected.clone();
     let state = ConnectionState::new(port.clone(), entry, store.databases());
     let store = store.clone();
     if store.needs_login() {
         connected.holder.assign(Owner::Anonymous, clients_max);
     }
+
     let task = Box::pin(async move {
         let id = state.connected().id;
         if let Err(error) = serve_connection(new, store, state).await {

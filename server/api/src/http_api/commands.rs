@@ -126,15 +126,18 @@ pub(super) async fn respond(
     let server = caller.server.clone();
     let key = optional_key_of(&parts.headers).map_err(Problem::buffered)?;
     let key = key.map(|key| (key, fingerprint(&[&database.to_string()], &body)));
+
     let text =
         "send a command as a JSON array, such as [\"GET\", \"key\"], or an array of commands";
     let commands: Body =
         serde_json::from_slice(&body).map_err(|_| json_error(ErrorCode::InvalidRequest, text))?;
+
     let mut runner = Runner { server: server.clone(), session, database, may_have_written: false };
     let Some((key, fingerprint)) = key.filter(|_| commands.may_write(database)) else {
         let response = runner.run_all(commands).await;
         return Ok(with_token(response, &mut runner.session, &parts.headers).await);
     };
+
     let records = KeyRange::prefix(RECORDS.as_bytes());
     let request = Keyed {
         user: caller.principal.name().unwrap_or_default().to_owned(),
@@ -147,6 +150,7 @@ pub(super) async fn respond(
         .command_keys
         .permit()
         .ok_or_else(|| json_error(ErrorCode::Overloaded, "too many requests"))?;
+
     // In a task of its own, it saves its response even if the client has given up. That client will
     // repeat it.
     let task = tokio::spawn(async move {
@@ -258,6 +262,7 @@ impl Runner {
         if compare.len() + success.len() > COMMANDS_MAX {
             return Err(too_many());
         }
+
         let checked =
             |reply| if let Reply::Error(text) = reply { Err(failed(&text)) } else { Ok(reply) };
         let refused = |reply| checked(reply).expect_err("it is an error");
@@ -268,6 +273,8 @@ impl Runner {
         if reads.iter().any(Vec::is_empty) || success.iter().any(Vec::is_empty) {
             return Err(json_error(ErrorCode::InvalidRequest, "a command needs a name"));
         }
+
+        // The keys are watched before they are read, so a change in between fails the transaction.
         let mut keys = Vec::new();
         for read in &reads {
             let read = Command::parse(read.clone(), database).map_err(refused)?;
@@ -278,6 +285,7 @@ impl Runner {
             keys.extend(read.keys().map(|key| (database, key.clone())));
         }
         let watched = session.watch(keys).await.map_err(refused)?;
+
         let text =
             "a comparison failed, or its key was changed at the same time; nothing was written";
         let changed = || json_error(ErrorCode::ComparisonFailed, text);
@@ -286,6 +294,7 @@ impl Runner {
                 return Err(changed());
             }
         }
+
         let commands = success.into_iter().map(arguments).collect();
         // If the time runs out, it stays true.
         self.may_have_written = true;

@@ -41,6 +41,7 @@ pub(super) async fn respond(
     let key = arguments.bytes("key");
     let quorum =
         quorum(&arguments.query).map_err(|text| json_error(ErrorCode::InvalidRequest, text))?;
+
     match session.enter(keyspace).await {
         Ok(()) | Err(CommandFailure::Failed(RequestFailure::NoKeyspace)) => {}
         Err(CommandFailure::Failed(failure)) => {
@@ -51,6 +52,7 @@ pub(super) async fn respond(
             return Err(Page(json_error(ErrorCode::PermissionDenied, &denial.to_string())));
         }
     }
+
     let declarations = server.handle.declarations();
     if session.is_tenant() && declarations.get(keyspace).is_none() {
         return Err(Page(json_error(
@@ -60,6 +62,7 @@ pub(super) async fn respond(
     }
     let (database, level) = database(&declarations, keyspace, arguments.query.value("database"))
         .map_err(|text| json_error(ErrorCode::KeyspaceNotFound, &text))?;
+
     if quorum != Quorum::default() && level.has_leader() {
         let text = format!(
             "`reads` and `writes` are only for causal and eventual keyspaces; {keyspace:?} is {level}, and \
@@ -67,6 +70,7 @@ pub(super) async fn respond(
         );
         return Err(Page(json_error(ErrorCode::InvalidRequest, &text)));
     }
+
     let value = body_of(&mut parts, body, server.options.receive_limit_len_bytes()).await?;
     *session.quorum() = quorum;
     let arg = Bytes::from_static;
@@ -80,6 +84,7 @@ pub(super) async fn respond(
         Reply::Integer(deleted) => json_response(StatusCode::OK, &Deleted { deleted }),
         _ => json_response(StatusCode::OK, &Done { ok: true }),
     };
+
     let mut page = match action {
         Action::GetKey => run(&mut session, vec![arg(b"get"), key]).await,
         Action::PutKey => run(&mut session, vec![arg(b"set"), key, value]).await,
@@ -103,6 +108,7 @@ pub(super) async fn respond(
             .await
         }
     };
+
     let is_write = matches!(parts.method, Method::PUT | Method::DELETE);
     if level == Level::Causal && is_write && page.status() == StatusCode::OK {
         let others = session.wait_for_replicas(database, 0, Some(Duration::ZERO)).await;

@@ -48,6 +48,7 @@ pub(crate) async fn respond(server: Arc<Server>, request: Request<ClientBody>) -
         let text = "this page is on another port of this node";
         return whole(json_error(ErrorCode::PathNotFound, text), request.method() == Method::HEAD);
     }
+
     let allowed = access::allowed_origin(&server.options, request.headers());
     let is_load =
         !request.headers().contains_key(console::MARKER) && !is_health_check(request.uri().path());
@@ -58,6 +59,7 @@ pub(crate) async fn respond(server: Arc<Server>, request: Request<ClientBody>) -
     } else {
         counted_if(is_load, respond_at_gate(&server, request)).await
     };
+
     if let Some(origin) = allowed {
         access::allow(origin, response.headers_mut());
     }
@@ -74,12 +76,14 @@ async fn respond_at_gate(server: &Arc<Server>, request: Request<RequestBody>) ->
             parts.method == Method::HEAD,
         );
     };
+
     if parts.uri.path() == console::STREAM
         && parts.method == Method::GET
         && let Ok(caller) = arrival.pass(&parts, Right::Observer).await
     {
         return console::stream(caller, charge);
     }
+
     // The budgets must know the user. Its route checks the right.
     let is_user =
         !is_health_check(parts.uri.path()) && arrival.pass(&parts, Right::User).await.is_ok();
@@ -101,8 +105,8 @@ async fn respond_within_budget(
         server.responses.charge(client, 1)
     } else {
         let permit = async {
-            // In the same order as for a call; otherwise, they could wait for each other.
-            // No route reads the body of a stranger.
+            // A gRPC call reserves in the same order. Otherwise, the two could wait for each other.
+            // No route reads the body of an anonymous client.
             if is_user {
                 Reservation::make(
                     &mut request,
@@ -119,12 +123,14 @@ async fn respond_within_budget(
         };
         permit
     };
+
     let service =
         services::PREFIXES.into_iter().find(|prefix| request.uri().path().starts_with(prefix));
     let page = route(&arrival, service.or(Some(PAGE)).filter(|_| is_user), request).await;
     let (parts, body) = page.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.expect("pages are in memory");
     let mut page = Response::from_parts(parts, body);
+
     let len_bytes = page.body().len() as u64;
     if len_bytes > PAGE_LEN_BYTES && service.is_some() {
         // These wait for the store, so hundreds of them can get a large record at the same moment.
@@ -135,14 +141,15 @@ async fn respond_within_budget(
             None => page = json_error(ErrorCode::Interrupted, text),
         }
     }
+
     whole(page, is_head).map(|body| match body {
         Body::Whole(Some(bytes)) => Body::Whole(Some(permit.hold(bytes, &server.connection))),
         other => other,
     })
 }
 
-/// Runs the handler, and records its response. `command` is its name in metrics; the response to a
-/// stranger has none.
+/// Runs the handler, and records its response. `command` is its name in metrics; the response to an
+/// anonymous client has none.
 async fn route(
     arrival: &Arrival,
     command: Option<&'static str>,

@@ -138,6 +138,7 @@ pub(super) async fn limit(
             return Ok(Page(limits::rules(&record_store, &domain, &request).await));
         }
     };
+
     // This comes first, so that a refusal does not reveal which rules exist.
     if !home.may(&[Need::WriteKey(counter_key(&domain, &demand.entries).as_bytes())]) {
         let text = format!(
@@ -147,6 +148,7 @@ pub(super) async fn limit(
     } else if !home.is_own {
         return Err(Page(json_error(ErrorCode::InvalidRequest, FOREIGN_LIMIT)));
     }
+
     let node_limits = &home.served.limits;
     let rules = node_limits.rules(&domain).ok_or_else(limits::no_rules)?;
     let memory = &home.server.options.memory;

@@ -69,6 +69,7 @@ pub(super) async fn respond(
         return json_error(ErrorCode::InvalidRequest, &text);
     };
     session.resume_from(&updates);
+
     let token_of = |session: &RedisSession| token(&session.seen_updates(database), cluster);
     let arg = Bytes::from_static;
     let memory = &server.options.memory;
@@ -93,6 +94,7 @@ pub(super) async fn respond(
                 }
                 _ => {}
             }
+
             let field = match optional_key_of(headers) {
                 // A repetition writes the same field.
                 Ok(Some(key)) => Some(field_of(&key, context, &value)),
@@ -102,6 +104,7 @@ pub(super) async fn respond(
             let Some(field) = field else {
                 return json_error(ErrorCode::Internal, "the system has no random numbers");
             };
+
             let add = vec![arg(b"hset"), key.clone(), field.clone(), value];
             let delete = (!seen.is_empty()).then(|| [vec![arg(b"hdel"), key], seen].concat());
             // In this order, the hash is never empty, so it keeps its expiry.

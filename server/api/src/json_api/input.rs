@@ -149,6 +149,7 @@ impl Input {
             self.converting = None;
             return Poll::Ready(Some(converted));
         }
+
         if let Some(text) = self.whole() {
             let kind = self.kind.clone();
             if text.len() <= CONVERTED_AT_ONCE_LEN_BYTES {
@@ -160,6 +161,7 @@ impl Input {
         if self.has_ended {
             return Poll::Ready(None);
         }
+
         let chunk = match self.chunks.poll_next(context) {
             Poll::Ready(chunk) => chunk,
             Poll::Pending if !self.is_due || !std::mem::replace(&mut self.has_waited, true) => {
@@ -173,6 +175,7 @@ impl Input {
                 return Poll::Ready(Some(Err(late)));
             }
         };
+
         let taken = match chunk {
             Some(chunk) => chunk.and_then(|chunk| self.take(&chunk)),
             None => {

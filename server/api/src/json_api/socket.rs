@@ -55,6 +55,7 @@ pub(super) fn open(
     else {
         return refuse(&error::overloaded().into());
     };
+
     let headers = headers.clone();
     let upgrading = hyper::upgrade::on(&mut request);
     tokio::spawn(server.clone().fairly(async move {
@@ -74,6 +75,7 @@ pub(super) fn open(
             Err(error) => tracing::debug!(%error, "a WebSocket upgrade failed"),
         }
     }));
+
     let mut response = Response::new(Body::Whole(None));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
@@ -94,6 +96,7 @@ async fn serve_connection(
 ) {
     let (mut sink, mut stream) = socket.split();
     let (chunks, taken) = mpsc::channel(QUEUE_LEN);
+
     let receiving = async {
         while let Some(Ok(message)) = stream.next().await {
             match message {
@@ -107,6 +110,7 @@ async fn serve_connection(
             }
         }
     };
+
     let responding = async {
         let mut body =
             call(server.clone(), route, headers, Chunks::Messages(taken)).await.into_body();
@@ -120,6 +124,7 @@ async fn serve_connection(
         }
         let _ = sink.close().await;
     };
+
     let mut stalled = server.connection.stalled();
     tokio::select! {
         () = receiving => {}

@@ -215,7 +215,8 @@ impl BudgetState {
         while let Some(origin) = self.turns.pop_front() {
             let mut limits = self.limits();
             let Some(clients) = self.origins.get_mut(&origin) else { continue };
-            // Strangers can have many addresses, but only an administrator creates users.
+
+            // Anonymous clients can have many addresses, but only an administrator creates users.
             let has_minimum = matches!(origin, Origin::User(_)) && clients.held_len_bytes == 0;
             let free_len_bytes = if is_kept { 0 } else { limits.free_len_bytes };
             if has_minimum {
@@ -224,6 +225,7 @@ impl BudgetState {
                 passed_over.push(origin);
                 continue;
             }
+
             match clients.next(limits) {
                 Turn::Granted(number, mut waiting) => {
                     let client = ClientId { origin, number };
@@ -250,7 +252,11 @@ impl BudgetState {
                 Turn::NobodyWaits => self.forget_idle(origin),
             }
         }
-        passed_over.into_iter().rev().for_each(|origin| self.turns.push_front(origin));
+
+        // These keep their places in the queue.
+        for origin in passed_over.into_iter().rev() {
+            self.turns.push_front(origin);
+        }
         granted
     }
 

@@ -277,6 +277,8 @@ impl QueuedKey {
         } else {
             LeaseId(contender.lease)
         };
+
+        // One transaction enters the queue, and finds out whether this key is the oldest.
         let key = key(&contender.name, lease);
         let put = PutRequest {
             key: key.clone(),
@@ -294,12 +296,14 @@ impl QueuedKey {
             Operation::Range(own),
             Operation::Range(RangeRequest { keys_only: true, ..oldest(range(&contender.name)) }),
         ];
+
         let done =
             call.execute(Command::Txn(TxnRequest { success, ..TxnRequest::default() })).await;
         if done.is_err() && has_own_lease {
             // No other client knows this lease. If it cannot be revoked, it expires.
             let _ = call.execute(Command::LeaseRevoke { id: lease }).await;
         }
+
         let WriteOutcome { outcome, revision, index, .. } = done?;
         let Outcome::Txn(response) = outcome else {
             unreachable!("a transaction has a transaction's outcome")
@@ -309,6 +313,7 @@ impl QueuedKey {
         else {
             unreachable!("a put and two ranges were requested")
         };
+
         let token = own.kvs[0].create_revision;
         let is_first = oldest.kvs[0].create_revision == token;
         let queued_key =

@@ -107,11 +107,13 @@ async fn write(
             }
         });
     }
+
     let keyspace = &call.served.keyspace;
     let view = keyspace.local_view();
     let now_ns = keyspace.log_time_ns();
     let name = Some(keyspace.name().to_owned()).filter(|name| name != DEFAULT_KEYSPACE);
     let scratch = call.server.handle.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf);
+
     let client = responses.clone();
     let stopping = call.server.stopping();
     let is_wanted = move || !client.is_closed() && !stopping.is_raised();
@@ -119,6 +121,7 @@ async fn write(
         len_bytes.get_or_init(|| measured);
         out
     };
+
     let written = blocking(move || {
         Export {
             view: &view,

@@ -164,7 +164,9 @@ impl http_body::Body for Body {
             Body::Stream { frames, revoked, handled } => {
                 match ready!(poll_next(frames, revoked, context)) {
                     Some(Ok(bytes)) => {
-                        handled.iter().for_each(|handled| handled.sent(bytes.len()));
+                        if let Some(handled) = handled {
+                            handled.sent(bytes.len());
+                        }
                         Some(Frame::data(bytes))
                     }
                     end => {

@@ -32,10 +32,12 @@ pub(crate) fn record(handle: &Handle, requester: Requester, ended: &Ended<'_>) {
     let meters = handle.meters();
     let evidence = meters.pressure.evidence();
     let Evidence { log_sync, executor_queue, apply_queue, apply, run_queue, round_trip } = evidence;
+
     let is_late = took >= meters.clients.slow_call();
     let is_own = !is_late || executed > took / 4;
     let cause = if is_own { Cause::Execution } else { evidence.cause(took, len_bytes) };
     let limit = if is_own { &EXECUTIONS } else { &WAITS };
+
     // The log has no keys, because more people read it.
     if is_late && let Some(suppressed) = limit.take() {
         tracing::warn!(
@@ -57,6 +59,7 @@ pub(crate) fn record(handle: &Handle, requester: Requester, ended: &Ended<'_>) {
             "slow call; the other fields are the longest waits of the last seconds"
         );
     }
+
     let key = key.map(audit_name);
     meters.clients.add_slow(SlowRequest {
         unix_ms: handle.unix_ms(),

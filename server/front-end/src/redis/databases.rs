@@ -37,6 +37,7 @@ impl Databases {
             shared,
             indexes,
         };
+
         let home = homes
             .iter()
             .filter_map(|name| handle.keyspace(name))
@@ -45,6 +46,7 @@ impl Databases {
             .iter()
             .flat_map(|home| declarations.databases_of(&home.declaration()).collect::<Vec<_>>())
             .collect();
+
         for number in 0..DATABASES_MAX {
             let found = if homes.is_empty() {
                 handle.selected(number)
@@ -54,8 +56,11 @@ impl Databases {
             let Some(keyspace) = found else { continue };
             let known = databases.keyspaces.iter().position(|known| known.id() == keyspace.id());
             databases.indexes[usize::from(number)] = known.unwrap_or(databases.keyspaces.len());
-            databases.keyspaces.extend(known.is_none().then_some(keyspace));
+            if known.is_none() {
+                databases.keyspaces.push(keyspace);
+            }
         }
+
         databases.declared = databases.keyspaces.iter().map(Keyspace::declaration).collect();
         databases
     }

@@ -37,6 +37,7 @@ pub(crate) async fn dump(
     let mut backup = keyspace.backup_without(skipped_shards);
     let mut step = backup.next().await?;
     let mut writer = blocking(move || DumpWriter::with_flavor(out, unix_now(), flavor)).await?;
+
     if let BackupStep::Local { upto } = step {
         let rows = keyspace.local_rows(upto).await.map_err(BackupFailure::Request)?;
         return blocking(move || {
@@ -45,6 +46,7 @@ pub(crate) async fn dump(
         })
         .await;
     }
+
     let has_leader = keyspace.level().has_leader();
     let mut file = Box::new(Shards {
         writer,
@@ -54,6 +56,7 @@ pub(crate) async fn dump(
         rows: ShardRows::default(),
         decided: BTreeSet::new(),
     });
+
     // The file gets the shards from the highest to the lowest.
     let mut next = None;
     loop {
@@ -62,12 +65,14 @@ pub(crate) async fn dump(
             file = blocking(move || file.add_shard(number, &*rows, next).map(|()| file)).await?;
             next = u8::try_from(number).ok();
         }
+
         let BackupStep::Rows { shard, rows, is_first, is_last } = step else {
             return blocking(move || file.writer.finish().map(drop)).await;
         };
         file =
             blocking(move || file.add_rows(shard, &rows, is_first, is_last).map(|()| file)).await?;
-        (next, step) = (u8::try_from(shard).ok(), backup.next().await?);
+        next = u8::try_from(shard).ok();
+        step = backup.next().await?;
     }
 }
 

@@ -472,6 +472,7 @@ impl Store for RedisStore {
             )
             .await;
         }
+
         let keyspace = &self.shown(database);
         let all = self.current();
         let has_leader = keyspace.level().has_leader();
@@ -483,11 +484,13 @@ impl Store for RedisStore {
             leader: self.inner.leader(status).map(|id| id.0),
             replicas: status.members.members().filter(|_| has_leader).map(|id| id.0).collect(),
         };
+
         let synced = match keyspace.durability() {
             _ if self.inner.handle.data_dir().is_none() => Synced::Never,
             Durability::Disk => Synced::First,
             Durability::Memory => Synced::Soon,
         };
+
         let sizes: Vec<_> = all.keyspaces.iter().map(Keyspace::database_sizes).collect();
         let size = |number: u16| {
             let size = sizes
@@ -497,15 +500,18 @@ impl Store for RedisStore {
             Some(DatabaseInfo { number, keys: size.keys as u64, expiring: size.expiring as u64 })
         };
         let databases = (0..DATABASES_MAX).filter_map(size).collect();
+
         let statuses: Vec<RedisStatus> = all.keyspaces.iter().map(Keyspace::redis_status).collect();
         let total = |count: fn(&RedisStatus) -> u64| statuses.iter().map(count).sum();
         let hits = total(|status| status.lookups.hits);
         let expired = total(|status| status.lookups.expired);
         let lookups = Lookups { hits, expired, misses: total(|status| status.lookups.misses) };
+
         let evictions = (0..DATABASES_MAX).map(|number| all.get(number)?.declaration().eviction());
         let topics = |kind| self.broker(|broker| broker.topics(keyspace.lineage(), kind).count());
         let metadata = self.inner.handle.metadata();
         let me = metadata.present.get(&self.inner.handle.node_id());
+
         Info {
             node: self.inner.handle.name().to_owned(),
             bootstrap_id: metadata.bootstrap_id,

@@ -42,18 +42,22 @@ pub(crate) async fn authorize(
 ) -> Result<Rpc, CallError> {
     // A thread that only serves reads may never be about to sleep.
     quorate_driver::help_if_overdue(std::time::Instant::now());
+
     let mut call = Rpc::read(server, method, &request.headers, exchange.principal.clone())?;
     let mut users = call.served.keyspace.local_view();
     if rights::of(method) != Right::Open {
         exchange.principal = authenticate(&call, method, request, &mut users).await?;
         call.principal = exchange.principal.clone();
         let admitted = admit(&mut call, method, &request.headers, &users).await;
+
+        // A denied user counts as well, but an anonymous client does not.
         if call.principal.name().is_some() || !users.auth().is_enabled() {
             exchange.keyspace = Some(call.keyspace().clone());
             exchange.first_key = Some(call.first_key.clone());
         }
         admitted?;
     }
+
     call.read_level(&request.headers)?;
     call.await_leader().await?;
     call.check_quotas().await?;
@@ -74,6 +78,7 @@ async fn authenticate(
     if hint.is_some_and(|hint| hint >= known) {
         *users = Box::pin(call.newest_view()).await?;
     }
+
     let principal = credentials::authenticate(
         &call.server,
         users.auth(),
@@ -81,6 +86,7 @@ async fn authenticate(
         &request.extensions,
     )
     .await?;
+
     let may_be_outdated = match principal.proof {
         Proof::Unconfirmed(_) => true,
         // Rate limits stay available in a partition.
@@ -103,6 +109,7 @@ async fn admit(
     let user = call.principal.user(users.auth());
     call.is_tenant = user.is_some_and(User::is_tenant);
     let named = headers.get(KEYSPACE).map(|name| String::from_utf8_lossy(name.as_bytes()));
+
     if method == Method::Watch
         && named.is_none()
         && matches!(call.principal.proof, Proof::InvalidToken)
@@ -110,6 +117,7 @@ async fn admit(
         // As in etcd, each watcher of this stream is refused. Clients then log in again.
         return Ok(());
     }
+
     let name = match (&named, user) {
         _ if method.is_about_cluster() => DEFAULT_KEYSPACE,
         (Some(name), _) => name,
@@ -123,6 +131,7 @@ async fn admit(
         scope(&call.server.handle, name),
         rights::of(method).needs(),
     )?;
+
     if name != DEFAULT_KEYSPACE {
         if call.server.handle.keyspace(name).is_none() {
             sync_catalog(call).await?;
@@ -134,10 +143,9 @@ async fn admit(
 
 /// A keyspace may be newer than the catalog of this node.
 async fn sync_catalog(call: &Rpc) -> Result<(), CallError> {
-    Box::pin(call.server.handle.sync_catalog())
-        .await
-        .map(drop)
-        .map_err(|failure| error::failure(failure, false))
+    let synced = Box::pin(call.server.handle.sync_catalog()).await;
+    synced.map_err(|failure| error::failure(failure, false))?;
+    Ok(())
 }
 
 /// The home keyspace of a user that has etcd keys.
@@ -150,6 +158,7 @@ async fn home<'a>(call: &Rpc, user: &'a User) -> Result<&'a str, CallError> {
     {
         sync_catalog(call).await?;
     }
+
     find().ok_or_else(|| {
         let text = "this user has no home keyspace with etcd keys, or it was deleted: `quorate user show` shows the homes";
         CallError::failed_precondition(text).caused_by(RefusalCause::NoKeyspace)

@@ -116,6 +116,7 @@ impl Rpc {
         {
             return Err(error::invalid_api_version());
         }
+
         let require_leader = headers.get(HAS_LEADER).is_some_and(|value| value == "true");
         let session = headers
             .get(session::HEADER)
@@ -123,6 +124,7 @@ impl Rpc {
         let session =
             session.transpose().map_err(|bad| CallError::invalid_argument(bad.to_string()))?;
         let max_staleness = staleness::requested(headers).map_err(CallError::invalid_argument)?;
+
         let numbered = headers.get(numbered::HEADER).map(|value| {
             Numbered::parse(value.as_bytes()).ok_or_else(|| {
                 CallError::invalid_argument(format!(
@@ -132,6 +134,7 @@ impl Rpc {
             })
         });
         let numbered = numbered.transpose()?;
+
         let options = RequestOptions { timeout: timeout(headers), require_leader, trace: None };
         let member_option =
             method.is_about_cluster().then(|| headers.get(member_option::HEADER)).flatten();
@@ -171,6 +174,7 @@ impl Rpc {
             self.served = served.clone();
             return Ok(());
         }
+
         self.redis_keyspace =
             self.server.handle.keyspace(name).filter(|keyspace| keyspace.data() == Data::Redis);
         match self.redis_keyspace {
@@ -213,6 +217,7 @@ impl Rpc {
         if self.method.is_about_cluster() || rights::of(self.method) == Right::Open {
             return Ok(());
         }
+
         let permits = &self.server.connection.permits;
         let admitted = match (self.method, self.numbered) {
             (Method::Status, Some(request @ (Numbered::Open | Numbered::Close(_)))) => {
@@ -221,6 +226,7 @@ impl Rpc {
             }
             _ => self.keyspace().admit(&mut permits.hold(), 1),
         };
+
         let Err(quota) = admitted else { return Ok(()) };
         Box::pin(self.keyspace().pace_refusal(1)).await;
         Err(CallError::resource_exhausted(quota.to_string()).caused_by(RefusalCause::Quota))
@@ -391,6 +397,7 @@ impl Rpc {
             let recent = self.served.keyspace.view(Freshness::Within(max), self.options).await;
             let _ = recent.map_err(|error| self.failed(error))?;
         }
+
         let seen = self.session.as_ref().map(|seen| seen.position(self.served.keyspace.id()));
         let freshness = match (self.level, seen) {
             (Level::Linearizable, _) if !serializable && self.max_staleness.is_none() => {
@@ -407,6 +414,7 @@ impl Rpc {
         if self.request_len_bytes > self.server.options.max_request_len_bytes {
             return Err(error::refusal(Refusal::TooLarge));
         }
+
         let session = match self.numbered {
             None => None,
             Some(Numbered::Write(write)) => {
@@ -418,6 +426,7 @@ impl Rpc {
                 return Err(CallError::invalid_argument(text));
             }
         };
+
         let audited = audit::of_write(&command, self.served.keyspace.declaration().audit).map(
             |(kind, targets)| {
                 Box::new(audit::Pending::new(
@@ -472,8 +481,11 @@ impl Rpc {
         quorate_kv::validate(&command).map_err(error::refusal)?;
         self.permit_write(&command).await?;
         self.admit(&command, session).await?;
-        first_key(&command).into_iter().for_each(|key| self.count_key(key));
+        if let Some(key) = first_key(&command) {
+            self.count_key(key);
+        }
         self.end_step("admit", start);
+
         let ceiling = self.served.keyspace.quota().ceiling(&self.served.keyspace.local_view());
         let envelope = Envelope { by: self.by(), session, ceiling, ..command.into() };
         let (response, permit) = if can_be_large(&envelope.command) {
@@ -481,6 +493,7 @@ impl Rpc {
         } else {
             (self.send(envelope).await?, None)
         };
+
         let outcome = response.outcome.map_err(error::refusal)?;
         Ok(WriteOutcome { outcome, revision: response.revision, index: response.index, permit })
     }
@@ -518,10 +531,13 @@ impl Rpc {
             false => None,
         };
         let mut response = self.send(Envelope { budget: Some(first), ..envelope.clone() }).await?;
+
+        // The data can grow between a measurement and the write.
         for _ in 0..MEASUREMENTS_MAX {
             if response.outcome != Err(Refusal::NeedsLargerBudget) {
                 break;
             }
+
             drop(permit);
             let view = self.served.keyspace.local_view();
             let command = envelope.command.clone();
@@ -534,6 +550,7 @@ impl Rpc {
                 }
                 measured => measured,
             };
+
             let max_cost = with_margin(self.memory_waiter().measure(measure).await?, first);
             let len_bytes = memory_len_bytes(max_cost) - FIRST_WRITTEN_LEN_BYTES;
             let larger = self.memory_waiter().capacity(&self.server.reads, len_bytes).await?;
@@ -588,12 +605,14 @@ impl Rpc {
         let Some((cause, status)) = self.find_obstacle(&view, command).await? else {
             return Ok(());
         };
+
         // A repeated write changes nothing. It only gets the response to its first attempt.
         if let Some(write) = session
             && view.has_response(write).map_err(|source| error::tables(&source))?
         {
             return Ok(());
         }
+
         let quota = self.served.keyspace.quota();
         if cause != RefusalCause::Disk
             && let Some(alarm) = quota.alarm_after_refusal(&view, self.server.handle.node_id())
@@ -613,6 +632,7 @@ impl Rpc {
         if self.server.handle.disk_is_low() && growth_len_bytes(command) > 0 {
             return Ok(Some((RefusalCause::Disk, error::refusal(Refusal::NoSpace))));
         }
+
         // Usually, the disk has enough space to delete everything, and nothing needs to be
         // measured.
         let may_exceed =
@@ -627,6 +647,7 @@ impl Rpc {
                 return Ok(Some((RefusalCause::Disk, error::overloaded())));
             }
         }
+
         let Err(refused) = self.served.keyspace.quota().admit(view, command) else {
             return Ok(None);
         };

@@ -110,6 +110,7 @@ impl Arrival {
         if right == Right::Open {
             return Ok(Caller { principal: credentials::anonymous(&server), server });
         }
+
         let users = server.default_keyspace().keyspace.local_view();
         let authenticate = || {
             credentials::authenticate(&server, users.auth(), &request.headers, &request.extensions)
@@ -118,6 +119,7 @@ impl Arrival {
         let principal = principal
             .map_err(|_| refusal(ErrorCode::Overloaded, "too many logins wait: try again"))?
             .clone();
+
         let caller = Caller { server, principal };
         if right == Right::Root {
             caller.check(Right::User)?;
@@ -302,6 +304,7 @@ impl Caller {
         } else if !observer.is_tenant() {
             return Reader::Operator;
         }
+
         let names = self.server.handle.keyspaces().map(|keyspace| keyspace.name().to_owned());
         Reader::Tenant { user, keyspaces: names.filter(|name| observer.may_see(name)).collect() }
     }

@@ -75,6 +75,7 @@ async fn exchange(
     let Some(open) = charged(&server, server.client.open_call(), &request) else {
         return too_many(&server, method);
     };
+
     let started = Instant::now();
     let (parts, body) = request.into_parts();
     let trace = RequestTrace::begin(&server.handle, method, &parts.headers);
@@ -83,6 +84,7 @@ async fn exchange(
     let mut messages = Messages::new(body, server.message_len_max_bytes(method))
         .within(server.inbox())
         .encoded(&parts.headers);
+
     let mut len_bytes = 0;
     let mut exchange = Exchange::new(server.clone(), method, started);
     let outcome = {
@@ -91,12 +93,14 @@ async fn exchange(
             let begun = steps.as_ref().map(|steps| (steps, Instant::now()));
             // This comes first, so that unauthorized requests use no memory or time.
             let mut call = authorize(server.clone(), method, &parts, &mut exchange).await?;
+
             exchange.waits_since = None;
             let bytes = messages.only().await?;
             if messages.has_waited() {
                 // The permissions may have changed.
                 call.check_right()?;
             }
+
             len_bytes = bytes.len();
             let _charge = charge_message(&server, len_bytes)?;
             exchange.waits_since =
@@ -106,6 +110,7 @@ async fn exchange(
             if let Some((steps, start)) = begun {
                 steps.end("receive", start);
             }
+
             let call = call.traced(steps.clone());
             if method == Method::Txn && is_long_txn(&bytes) {
                 return Box::pin(handle_long_txn(call, bytes, handle)).await;
@@ -114,6 +119,7 @@ async fn exchange(
         });
         outcome.await
     };
+
     match outcome {
         Ok(Reply { frame, session, write_session, permit }) => {
             exchange.succeeded(len_bytes + frame.len());
@@ -142,12 +148,16 @@ fn charged(server: &Server, open: Option<Open>, request: &Request<Incoming>) -> 
     Some(open?.with(server.charge_request(request.headers())?))
 }
 
-/// A long message has a part of a budget. A short one may have been much shorter before it was
-/// unpacked.
+/// Charges a short message to its user, because it may have been much shorter before it was
+/// unpacked. A long message has reserved memory from a budget instead.
 fn charge_message(server: &Server, len_bytes: usize) -> Result<Option<Charge>, CallError> {
-    let refusal = || error::overloaded().caused_by(RefusalCause::Quota);
-    let charge = || server.connection.holder.try_charge(2 * len_bytes).ok_or_else(refusal);
-    (FREE_LEN_BYTES..=SHORT_LEN_BYTES).contains(&len_bytes).then(charge).transpose()
+    if !(FREE_LEN_BYTES..=SHORT_LEN_BYTES).contains(&len_bytes) {
+        return Ok(None);
+    }
+    match server.connection.holder.try_charge(2 * len_bytes) {
+        Some(charge) => Ok(Some(charge)),
+        None => Err(error::overloaded().caused_by(RefusalCause::Quota)),
+    }
 }
 
 fn is_long_txn(request: &Bytes) -> bool {
@@ -174,6 +184,7 @@ async fn handle_long_txn(call: Rpc, bytes: Bytes, handle: Handler) -> Result<Rep
     if operations > OPERATIONS_MAX {
         return Err(error::refusal(Refusal::TooManyOperations));
     }
+
     let permit = call
         .memory_waiter()
         .capacity(&call.server.decoded, operations as u64 * OPERATION_LEN_BYTES)
@@ -215,6 +226,7 @@ where
     let messages = Messages::new(body, server.message_len_max_bytes(method))
         .within(server.inbox())
         .encoded(&parts.headers);
+
     let mut exchange = Exchange::new(server.clone(), method, Instant::now());
     let response = async {
         let call = authorize(server.clone(), method, &parts, &mut exchange).await?;
@@ -222,6 +234,7 @@ where
         exchange.waits_since = None;
         handler(call, messages).await
     };
+
     match response.await {
         Ok(streamed) => {
             let handled = handled.within(&server.handle, exchange.keyspace.clone());

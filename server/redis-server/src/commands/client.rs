@@ -176,6 +176,7 @@ impl KillFilter {
             age_s: 0,
             spares_itself: true,
         };
+
         for pair in options.chunks(2) {
             let [option, value] = pair else { return Err(syntax_error()) };
             match &option.to_ascii_lowercase()[..] {
@@ -210,6 +211,7 @@ impl KillFilter {
                 _ => return Err(syntax_error()),
             }
         }
+
         Ok(wanted)
     }
 

@@ -173,12 +173,14 @@ fn argument(rest: &mut &'static str) -> Reply {
     let end = rest.find([' ', '(', ')']).unwrap_or(rest.len());
     let (head, after) = rest.split_at(end);
     *rest = after;
+
     let marks = head.find(['#', '=', '@', '~', '?', '*', '+']).unwrap_or(head.len());
     let (named, mut marks) = head.split_at(marks);
     let (name, kind, mut token) = match named.rsplit_once(':') {
         Some((name, kind)) => (name.to_owned(), kind, None),
         None => (named.to_lowercase(), "pure-token", Some(named)),
     };
+
     let mut key = None;
     let mut since = None;
     let mut deprecated = None;
@@ -202,6 +204,7 @@ fn argument(rest: &mut &'static str) -> Reply {
             _ => flags.push(status("multiple_token")),
         }
     }
+
     let mut pairs = vec![("name", Reply::Bulk(name.into())), ("type", Reply::text(kind))];
     pairs.extend(key.map(|key| ("key_spec_index", Reply::Integer(key))));
     pairs.extend(token.map(|token| ("token", Reply::text(token))));

@@ -31,6 +31,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if self.state.is_replica {
             return Some(Reply::error(NO_REPLICAS));
         }
+
         if self.state.dumps_only_functions {
             let Some(libraries) = self.libraries(self.state.database).await else {
                 return Some(Reply::error("ERR the functions cannot be read: see FUNCTION LIST"));
@@ -39,6 +40,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 .send_measured(functions_file(libraries.keys()).expect("it is written to memory"))
                 .await;
         }
+
         let download = self.state.connected().holder.begin_download();
         if download.is_none() && self.state.is_tenant {
             return Some(Reply::error(
@@ -50,6 +52,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 Ok(dump) => dump,
                 Err(refusal) => return Some(refusal),
             };
+
         // Most errors come before the first chunk, and can still be a reply.
         let mut content = Vec::new();
         while let Some(chunk) = dump.chunks.recv().await {
@@ -61,6 +64,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 return Some(Reply::error(TOO_LARGE));
             }
         }
+
         if let Err(refusal) = outcome(dump).await {
             return Some(refusal);
         }

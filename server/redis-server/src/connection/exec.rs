@@ -37,6 +37,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         {
             transaction.database = database;
         }
+
         let is_taken =
             transaction.push(queued, self.state.port.config.limits.request_len_max_bytes);
         self.wire.keep_beside(transaction.memory_bytes());
@@ -88,6 +89,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Some(Reply::error("ERR EXEC without MULTI"));
         };
         self.note_queued();
+
         let is_aborted = transaction.is_aborted || !self.refused_watches.is_empty();
         let watched = self.take_watched();
         if is_aborted {
@@ -95,6 +97,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
         }
+
         let (commands, server_commands) = transaction.into_commands();
         if is_strict && commands.len() < server_commands.len() {
             // They run after the transaction, so their errors could not abort it.
@@ -116,6 +119,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !self.until_resumed(commands.iter().all(|command| command.spec().is_read())).await {
             return None;
         }
+
         // The memory may have become full since they were queued.
         let growing = commands.iter().filter(|command| command.spec().may_take_memory());
         if let Some(database) =
@@ -128,11 +132,13 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Ok(charge) => charge,
             Err(failure) => return Some(failure.reply()),
         };
+
         self.note("exec", commands.len());
         self.show(&commands);
         self.note_reads(&commands, true);
         self.specs.clear();
         self.specs.extend(commands.iter().map(Command::spec));
+
         let started_at = Instant::now();
         let response = if commands.is_empty() && watched.is_empty() {
             Ok(Response::Replies(vec![Reply::Array(Vec::new())]))
@@ -148,9 +154,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Ok(_) => unreachable!("a transaction returns a reply"),
             Err(failure) => return Some(failure.reply()),
         };
+
         self.state.port.statistics.executed(&self.specs, started_at.elapsed());
-        let failed = self.specs.iter().zip(&replies).filter(|(_, reply)| reply.is_error());
-        failed.for_each(|(spec, _)| self.state.port.statistics.failed(spec));
+        for (spec, reply) in self.specs.iter().zip(&replies) {
+            if reply.is_error() {
+                self.state.port.statistics.failed(spec);
+            }
+        }
+
         // If the client has disconnected, the next write fails.
         self.is_in_exec = true;
         let _ = self.respond_to_all(server_commands, replies).await;
@@ -167,6 +178,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.wire.output.extend_from_slice(format!("*{}\r\n", queued.len()).as_bytes());
         }
         self.wire.keep_beside(replies.iter().map(Reply::memory_bytes).sum());
+
         let mut replies = replies.into_iter();
         for queued in queued {
             let reply = match queued {
@@ -174,11 +186,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 Some((command, arguments)) => self.run(command, arguments).await,
             };
             self.collect_messages();
-            reply.iter().for_each(|reply| self.note_reply(reply));
+            if let Some(reply) = &reply {
+                self.note_reply(reply);
+            }
             if let Some(reply) = reply.filter(|_| is_wanted) {
                 self.write(&reply).await?;
             }
         }
+
         self.wire.keep_beside(0);
         if self.state.wanted == ReplyMode::AllButNext {
             self.state.wanted = ReplyMode::All;
@@ -216,6 +231,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if self.watched.len() + keys.len() > WATCHED_MAX {
             return Reply::error("ERR too many keys are watched");
         }
+
         match self.session.execute(Request::Watch(keys)).await {
             Ok(Response::Watching(watched)) => {
                 for one in watched {

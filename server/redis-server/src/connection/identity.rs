@@ -148,6 +148,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Some(Some(3)) => Protocol::Resp3,
             Some(Some(_)) => return Reply::error("NOPROTO unsupported protocol version"),
         };
+
         let mut rest = arguments.get(2..).unwrap_or_default();
         let mut login = None;
         let mut name = None;
@@ -167,6 +168,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 }
             };
         }
+
         if let Some((user, password)) = login {
             let outcome = self.authenticate(user, password).await;
             if let Err(refusal) = self.identified(user, &outcome) {
@@ -179,6 +181,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                  option can be used to authenticate the client and select the RESP protocol version at the same time",
             );
         }
+
         if let Some(Err(refusal)) = name.map(|name| client::name(&self.state, name)) {
             return refusal;
         }

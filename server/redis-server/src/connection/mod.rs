@@ -146,6 +146,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                         self.wire.flush().await?;
                     }
                 }
+                // The input has no further request, so the batch cannot grow.
                 Ok(None) => {
                     let received_len_bytes = self.wire.received_len_bytes;
                     self.execute_batch().await?;
@@ -158,6 +159,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                         self.collect_some(usize::MAX);
                     }
                     self.wire.flush().await?;
+
                     // Requests may have arrived while the replies could not be sent.
                     if self.wire.received_len_bytes > received_len_bytes {
                         continue;
@@ -169,11 +171,16 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 Err(long) if long.is_skipped() => self.refuse(&long.reply()).await?,
                 Err(broken) => {
                     self.execute_batch().await?;
+                    tracing::debug!(
+                        client = self.client.id,
+                        "closing a connection: protocol error"
+                    );
                     self.push_reply(&broken.reply());
                     self.state.is_closing = true;
                 }
             }
         }
+
         self.wire.close().await
     }
 
@@ -187,6 +194,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if self.state.connected().is_ending() {
             return Ok(false);
         }
+
         let has_more = self.fill().await;
         self.state.connected().set_idle(false);
         self.read_clock();
@@ -223,6 +231,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Ok(command) => command,
             Err(refusal) => return Some(Next::Refuse(refusal)),
         };
+
         // The user can change only between two batches, and the store checks again.
         if self.batch.is_empty() && self.session.user().is_none() {
             self.session.audit(spec.name, database, &[], Some(&unauthenticated()));
@@ -234,6 +243,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if let Some(moved) = self.moved(database, spec.is_read(), command.first_key()) {
             return Some(Next::Refuse(moved));
         }
+
+        // The first of several writes in a row measures for all of them.
         if !spec.is_read() && self.batch.last().is_none_or(|last| last.spec().is_read()) {
             self.measure_memory();
         }
@@ -244,14 +255,18 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
             command.note_resource_limit(ResourceLimit::Memory);
         }
+
         if !self.state.touches {
             command.leave_untouched();
         }
+
         if let Some(transaction) = &mut self.transaction {
             transaction.has_keys |= command.first_key().is_some();
             self.queue(Queued::Data(command));
             return None;
         }
+
+        // These cannot simply join the batch: see `dispatch`.
         if command.is_blocking()
             || !self.pipeline.accepts(&command)
             || self.may_be_repeated(&command)
@@ -275,6 +290,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !self.pipeline.accepts(&command) {
             self.execute_batch().await?;
         }
+
         let is_last = self.may_be_repeated(&command);
         self.batch.push(command);
         if is_last {
@@ -324,15 +340,18 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if let Some(refusal) = self.refuse_if_subscribed(command.name) {
             return self.refuse(&refusal).await;
         }
+
         self.measure_memory();
         if command.flags & flag::DENYOOM != 0 && self.is_full(self.state.database) {
             self.store.on_out_of_memory(self.state.database);
             return self.refuse(&ResourceLimit::Memory.refusal()).await;
         }
+
         if self.transaction.is_some() && !command.is_never_queued() {
             self.queue(Queued::ServerCommand(command, request));
             return Ok(());
         }
+
         let Some(request) = self.join_batch(command, request).await? else { return Ok(()) };
         self.execute_batch().await?;
         // As in Redis, a client gets the reply to `PUBLISH` before its own message.
@@ -412,6 +431,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 self.now - started_at,
                 has_failed,
             );
+
             self.busy_time += self.now - started_at;
             if self.busy_time >= TURN {
                 self.busy_time = Duration::ZERO;
@@ -439,9 +459,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if is_refused {
             return Some(CommandFailure::CommandNotPermitted { command: command.name }.reply());
         }
+
         if command.is_for_clusters() && !self.state.port.config.redirects {
             return Some(cluster::disabled());
         }
+
         Some(match command.run {
             Run::Here(respond) => respond(&mut self.state, arguments),
             Run::Informed(respond) => {
@@ -549,6 +571,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let name = last.spec().name;
         let count = self.batch.len();
         let function = self.may_be_repeated(last).then(|| last.clone());
+
         let is_paused = self.store.pause_left(false).is_some();
         self.is_now_fresh &= !is_paused;
         if is_paused
@@ -557,15 +580,21 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.batch.clear();
             return Ok(());
         }
+
         self.note(name, count);
         self.show(&self.batch);
         self.note_reads(&self.batch, false);
         self.session.list_only_own_shards(self.state.is_cluster_client());
+
         let mut batch = std::mem::take(&mut self.batch);
         let _charge = match self.charge_arguments(&batch) {
             Ok(charge) => charge,
-            Err(failure) => return self.write_replies(Err(failure), count).await.map(drop),
+            Err(failure) => {
+                self.write_replies(Err(failure), count).await?;
+                return Ok(());
+            }
         };
+
         while !batch.is_empty() {
             // After a long reply, the rest of the batch may have to be executed again.
             let may_be_left = batch.iter().skip(1).any(|command| command.spec().may_be_costly());
@@ -573,6 +602,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             let mut again = if may_be_left { batch.clone() } else { Vec::new() };
             self.specs.clear();
             self.specs.extend(batch.iter().map(Command::spec));
+
             let started_at =
                 if std::mem::take(&mut self.is_now_fresh) { self.now } else { self.read_clock() };
             let mut request = Request::Commands(batch);
@@ -583,18 +613,21 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 }
                 None => (self.session.execute(request).await, started_at.elapsed()),
             };
+
             if let (Some(command), Ok(Response::Replies(replies))) = (&function, &mut response)
                 && let Some(Reply::Error(error)) = replies.get(count - 1)
                 && let Some(reply) = Box::pin(self.repeated_change(command, error)).await
             {
                 replies[count - 1] = reply;
             }
+
             self.count(&response, took);
             let replied = match self.write_short(&response) {
                 Some(replied) => replied,
                 None => self.write_replies(response, count).await?,
             };
             assert!(replied > 0 && (replied == count || may_be_left), "each command has a reply");
+
             if replied == count {
                 break;
             }
@@ -638,7 +671,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         {
             return None;
         }
-        replies.iter().for_each(|reply| self.append_reply(reply));
+
+        for reply in replies {
+            self.append_reply(reply);
+        }
         Some(replies.len())
     }
 
@@ -648,11 +684,18 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         match response {
             Ok(Response::Replies(replies)) => {
                 statistics.executed(&self.specs[..replies.len().min(self.specs.len())], took);
-                let failed = self.specs.iter().zip(replies).filter(|(_, reply)| reply.is_error());
-                failed.for_each(|(spec, _)| statistics.failed(spec));
+                for (spec, reply) in self.specs.iter().zip(replies) {
+                    if reply.is_error() {
+                        statistics.failed(spec);
+                    }
+                }
             }
             Ok(_) => {}
-            Err(_) => self.specs.iter().for_each(|spec| statistics.rejected(spec)),
+            Err(_) => {
+                for spec in &self.specs {
+                    statistics.rejected(spec);
+                }
+            }
         }
     }
 
@@ -668,6 +711,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Err(failure) => vec![failure.reply(); count],
         };
         self.collect_messages();
+
         let len_bytes = replies.iter().map(Reply::memory_bytes).sum();
         self.wire.keep_beside(len_bytes);
         let are_short = len_bytes < self.wire.buffer_limits.output_len_bytes;
@@ -686,6 +730,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 ReplyMode::None => {}
             }
         }
+
         self.wire.keep_beside(0);
         self.send_much().await?;
         Ok(replies.len())
@@ -725,6 +770,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         self.errors_in_a_row = self.errors_in_a_row.saturating_add(1);
         self.state.port.statistics.replied(reply);
+
         let connected = self.state.connected();
         if outages::may_explain(reply)
             && !connected.is_ending()
@@ -732,6 +778,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         {
             let can_read = !outages::waits_in_vain(&connected.seen(), &self.store);
             if !can_read || self.errors_in_a_row >= outages::ERRORS_IN_A_ROW_MAX {
+                tracing::debug!(
+                    client = self.client.id,
+                    can_read,
+                    "ending a connection: this node is cut off"
+                );
                 connected.end();
             }
         }

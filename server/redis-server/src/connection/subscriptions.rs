@@ -167,6 +167,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if self.is_in_exec && kind == Kind::ShardChannel {
             return Some(Reply::error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"));
         }
+
         let selected = match self.session.use_channels(self.state.database).await {
             Ok(selected) => selected,
             Err(failure) => return Some(failure.reply()),
@@ -175,6 +176,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         // The names are kept for long, so they must not keep the read buffer.
         let topic = |name: &Bytes| Topic { keyspace, kind, name: Bytes::copy_from_slice(name) };
         let topics: Vec<Topic> = names.iter().map(topic).collect();
+
         let rules = self.store.rules_revision();
         if !topics.iter().all(|topic| self.session.may_subscribe(topic)) {
             return Some(CommandFailure::ChannelNotPermitted.reply());
@@ -191,6 +193,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         {
             return Some(Reply::error("ERR too many subscriptions"));
         }
+
         if keyspace == selected {
             self.state.listen_to(self.state.database, keyspace);
         }
@@ -198,15 +201,19 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if subscriptions.topics.len() + topics.len() > TOPICS_MAX {
             return Some(Reply::error("ERR too many subscriptions"));
         }
+
         let mut added = vec![false; topics.len()];
         for (topic, is_new) in topics.iter().zip(&mut added) {
             *is_new = subscriptions.topics.insert(topic.clone());
         }
         let client: Arc<dyn Subscriber> = subscriptions.mailbox.clone();
         self.store.subscribe(&client, &topics).await;
+
         for (topic, is_new) in topics.iter().zip(added) {
-            self.state.subscribed[kind as usize] += usize::from(is_new);
-            self.wire.topics_len_bytes += usize::from(is_new) * memory_bytes(topic);
+            if is_new {
+                self.state.subscribed[kind as usize] += 1;
+                self.wire.topics_len_bytes += memory_bytes(topic);
+            }
             self.confirm(name, kind, Some(&topic.name));
         }
         self.note_subscriptions();

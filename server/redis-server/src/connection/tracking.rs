@@ -56,6 +56,7 @@ fn parse(arguments: &[Bytes]) -> Result<TrackingOptions, Reply> {
             _ => return Err(syntax_error()),
         }
     }
+
     options.mode = match (has_bcast, has_optin, has_optout) {
         (false, ..) if !options.prefixes.is_empty() => {
             return Err(Reply::error("ERR PREFIX option requires BCAST mode to be enabled"));
@@ -69,6 +70,8 @@ fn parse(arguments: &[Bytes]) -> Result<TrackingOptions, Reply> {
         (false, false, true) => TrackingMode::OptOut,
         (false, false, false) => TrackingMode::Reads,
     };
+
+    // Each key has the empty prefix.
     if has_bcast && options.prefixes.is_empty() {
         options.prefixes.push(Bytes::new());
     }
@@ -80,6 +83,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     pub(super) async fn track(&mut self, arguments: &[Bytes]) -> Result<Reply, Reply> {
         let mut options = parse(&arguments[3..])?;
         let rules = self.store.rules_revision();
+
         if is(&arguments[2], "OFF") {
             self.state.tracking = None;
             self.state.connected().seen().is_caching = false;
@@ -90,9 +94,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
             return Ok(Reply::OK);
         }
+
         if !is(&arguments[2], "ON") {
             return Err(syntax_error());
         }
+
         let selected = self.session.use_channels(self.state.database).await;
         let channels = selected.map_err(|failure| failure.reply())?;
         options.keyspace = self.store.keyspace_id(self.state.database).unwrap_or(channels);
@@ -106,10 +112,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
             options.prefixes.extend(before.prefixes.iter().cloned());
         }
+
         options.prefixes.sort();
         options.prefixes.dedup();
         self.check_prefixes(&options)?;
-        options.redirect.map_or(Ok(()), |id| self.check_redirect(id))?;
+        if let Some(id) = options.redirect {
+            self.check_redirect(id)?;
+        }
+
         self.store.begin_tracking().await;
         let mailbox = self.open_subscriptions(rules).mailbox.clone();
         mailbox.set_redirect(options.redirect);
@@ -117,6 +127,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.store.broker(|broker| {
             broker.tracked_keys().add(mailbox.id(), client, options.keyspace, &options.prefixes);
         });
+
         self.state.cache_from(self.state.database, options.keyspace);
         self.state.tracking = Some(Box::new(options));
         self.state.connected().seen().is_caching = true;

@@ -39,12 +39,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     pub(super) async fn wait(&mut self, command: Command) -> io::Result<()> {
         self.execute_batch().await?;
         self.wire.flush().await?;
+
         self.note(command.spec().name, 1);
         self.show(std::slice::from_ref(&command));
         self.state.connected().begin_waiting();
         // The shard has an entry for each of its keys.
         self.wire
             .keep_beside(2 * command.len_bytes() + WAITING_KEY_BYTES * command.arguments().len());
+
         let started_at = Instant::now();
         let connected = self.state.connected().clone();
         let response = {
@@ -65,9 +67,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 }
             }
         };
+
         if self.state.is_closing && response.as_ref().is_ok_and(is_empty) {
             return Ok(());
         }
+
+        // If the client has left meanwhile, the element that was taken for it is put back.
         let found = response.as_ref().ok().filter(|response| !is_empty(response));
         if let Some(requeue) =
             found.and_then(|found| Request::requeue(command.clone(), found.clone()))
@@ -77,6 +82,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.state.is_closing = true;
             return Ok(());
         }
+
         self.specs.clear();
         self.specs.push(command.spec());
         self.count(&response, started_at.elapsed());
@@ -90,6 +96,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         } else {
             response
         };
+
         self.write_replies(response, 1).await?;
         self.forget_reply(&command);
         Ok(())

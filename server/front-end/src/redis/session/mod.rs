@@ -204,6 +204,7 @@ impl RedisSession {
         let revoked = self.access.clone().revoked(&databases, &command);
         let store = self.store.clone();
         let client = self.client;
+
         let response = {
             let mut response = std::pin::pin!(self.execute_any(request));
             tokio::select! {
@@ -215,9 +216,11 @@ impl RedisSession {
                 }
             }
         };
+
         let Err(refusal) = self.access.permit(&self.databases, &command) else {
             return Ok(response);
         };
+
         if let Some(requeue) = Request::requeue(command, response) {
             self.execute_any(requeue).await?;
         }
@@ -230,6 +233,7 @@ impl RedisSession {
             // taken.
             return self.send(self.databases.index(command.database()), request).await;
         }
+
         while let Some(left) = self.store.handle.pubsub().pause_left(request.is_read()) {
             tokio::time::sleep(left.min(RESUME_INTERVAL)).await;
         }
@@ -237,6 +241,7 @@ impl RedisSession {
         if self.needs_catalog(&request) {
             Box::pin(self.update_catalog()).await?;
         }
+
         match request {
             Request::Commands(commands) => self.execute_commands(commands).await,
             Request::Watch(keys) => {
@@ -301,11 +306,13 @@ impl RedisSession {
         if max_staleness.is_some() && !level.has_leader() {
             return Err(CommandFailure::StalenessUnknown);
         }
+
         let only_shards = match self.lists_only_own_shards && pending.is_none() {
             true => Box::pin(own_shards(&self.store.handle, keyspace, &request)).await?,
             false => None,
         };
         let explain = |failure| explain(failure, keyspace, is_read, max_staleness, may_be_ahead);
+
         let waiting = request.waiting().filter(|_| level.has_leader());
         let is_blocking = waiting.is_some();
         let (unblocked, _blocked) =
@@ -321,6 +328,7 @@ impl RedisSession {
                 .filter(|_| !(self.seen.is_resumed() && keyspace.is_sharded())),
             ..self.seen.options(keyspace_index, level)
         };
+
         let response = if is_blocking {
             let response = Box::pin(keyspace.execute_redis(request, options));
             Box::pin(until_replaced(&self.store, self.client, keyspace, response)).await
@@ -340,6 +348,7 @@ impl RedisSession {
             };
             response
         };
+
         let RoutedResponse { mut body, seen, failures, .. } = response.map_err(explain)?;
         let failures: Vec<_> =
             failures.into_iter().map(|(position, failure)| (position, explain(failure))).collect();
@@ -364,6 +373,8 @@ impl RedisSession {
         if commands.iter().all(|command| self.is_for(keyspace_index, command)) {
             return self.execute_in(keyspace_index, Request::Commands(commands)).await;
         }
+
+        // A command is rejected, or the commands use several keyspaces.
         let count = commands.len();
         let mut replies = Vec::with_capacity(count);
         let mut rest = commands.into_iter().peekable();
@@ -375,6 +386,7 @@ impl RedisSession {
                 replies.push(refusal);
                 continue;
             }
+
             let keyspace_index = self.databases.index(first.database());
             let mut chunk = vec![first];
             while let Some(next) = rest.next_if(|next| self.is_for(keyspace_index, next)) {
@@ -388,10 +400,13 @@ impl RedisSession {
                     if rest.peek().is_some() {
                         let reply_budget =
                             reply_budget.get_or_insert_with(|| self.store.rules.reply_budget());
-                        some.iter_mut().for_each(|reply| reply_budget.keep(reply));
+                        for reply in &mut some {
+                            reply_budget.keep(reply);
+                        }
                     }
                     let are_all = some.len() == chunk_len;
                     replies.extend(some);
+                    // After a long reply, the connection sends the rest again.
                     if !are_all {
                         break;
                     }
@@ -506,6 +521,7 @@ impl Session for RedisSession {
             &[Need::Admitted],
         );
         permitted.map_err(|_| CommandFailure::KeyspaceNotPermitted)?;
+
         if handle.find_keyspace(keyspace).await?.is_none_or(|found| found.data() != Data::Redis) {
             return Err(RequestFailure::NoKeyspace.into());
         }
@@ -519,6 +535,7 @@ impl Session for RedisSession {
             self.store.handle.sync_catalog().await?;
             self.follow_catalog();
         }
+
         let id = self.databases.get(database).ok_or(RequestFailure::NoKeyspace)?.lineage();
         if !self.has_rights(id, |rights| !rights.is_empty()) {
             return Err(CommandFailure::ChannelNotPermitted);
@@ -576,6 +593,7 @@ impl Session for RedisSession {
         if is_read && may_be_stale {
             return None;
         }
+
         let leader = keyspace.shard_of(key).status().borrow().leader;
         let Some(leader) = leader else { return self.store.address_beyond_minority(keyspace) };
         (leader != self.store.handle.node_id()).then(|| self.store.address(leader)).flatten()
@@ -613,6 +631,7 @@ impl Session for RedisSession {
                 user != ANYBODY && str::from_utf8(user).is_ok_and(|name| auth.user(name).is_some());
             return Err(if is_known { AuthFailure::NotEnabled } else { AuthFailure::NotRequired });
         }
+
         let (Ok(name), Ok(password)) = (str::from_utf8(user), str::from_utf8(password)) else {
             return Err(AuthFailure::Wrong);
         };
@@ -631,6 +650,7 @@ impl Session for RedisSession {
         .await;
         let principal = principal
             .map_err(|_| AuthFailure::CommandFailure(RequestFailure::Overloaded.into()))?;
+
         let Some(user) = principal.user(auth) else {
             tracing::info!(user = principal.claimed_name(), "login failed: wrong password");
             let failure = Failure::refused(Cause::LoginFailed, ReplyCode::WrongPassword.name());
@@ -639,6 +659,7 @@ impl Session for RedisSession {
             outcome::record(request, Outcome::Failed(&failure));
             return Err(AuthFailure::Wrong);
         };
+
         let homes = Homes::new(user.homes.clone());
         // Idle connections of a tenant count, too.
         if let Some(home) =
@@ -650,6 +671,7 @@ impl Session for RedisSession {
             home.pace_refusal(1).await;
             return Err(AuthFailure::CommandFailure(CommandFailure::OverQuota(quota)));
         }
+
         self.access.principal = principal;
         self.move_to(&homes);
         Ok(())

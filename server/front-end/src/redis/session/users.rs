@@ -193,6 +193,7 @@ impl RedisSession {
                 "ERR no rule applies to a user with the root role: change it with `quorate user`",
             ));
         }
+
         let mut acl = user.map_or_else(Acl::nothing, |user| Acl::of(&user.acl));
         let old_hash = user.and_then(|user| user.password_hash.clone());
         let mut password_hash = old_hash.clone();
@@ -228,6 +229,7 @@ impl RedisSession {
                 _ => acl.apply(rule).map_err(|why| refused(rule, why))?,
             }
         }
+
         Ok(AuthCommand::UserSetAcl {
             name: name.to_owned(),
             password_hash,
