@@ -26,7 +26,7 @@ pub struct Info {
     /// The Raft term, which Redis Cluster calls the epoch.
     pub term: u64,
     /// All known nodes that serve Redis clients, including this one.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<NodeInfo>,
     /// The shards of the keyspace, in order.
     pub shards: Vec<ShardInfo>,
     /// Databases with keys, by number.
@@ -61,7 +61,7 @@ pub struct ShardInfo {
 impl ShardInfo {
     /// Whether clients see the node as its primary, or as one of its replicas. A leader of other
     /// shards is neither.
-    pub(crate) fn is_on(&self, node: &Node) -> bool {
+    pub(crate) fn is_on(&self, node: &NodeInfo) -> bool {
         let has_replica = self.replicas.is_empty() || self.replicas.contains(&node.id);
         self.leader == Some(node.id) || (has_replica && !node.is_leader)
     }
@@ -81,12 +81,12 @@ impl Info {
     }
 
     /// The other nodes that this node is connected to.
-    pub(crate) fn others(&self) -> impl Iterator<Item = &Node> {
+    pub(crate) fn others(&self) -> impl Iterator<Item = &NodeInfo> {
         self.nodes.iter().filter(|node| node.is_connected && !node.is_me)
     }
 
     /// The leader, if it is another node and connected.
-    pub(crate) fn leader(&self) -> Option<&Node> {
+    pub(crate) fn leader(&self) -> Option<&NodeInfo> {
         self.others().find(|node| node.is_leader)
     }
 }
@@ -105,7 +105,7 @@ pub enum Synced {
 
 /// A node that serves Redis clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Node {
+pub struct NodeInfo {
     /// Unique in the cluster.
     pub id: u64,
     /// Its address for clients.

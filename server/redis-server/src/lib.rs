@@ -51,7 +51,7 @@ pub use acl::Acl;
 pub use commands::sentinel::{MASTER_NAME, sentinel_master};
 pub use config::Config;
 pub use failure::CommandFailure;
-pub use info::{Address, DatabaseInfo, Info, Node, ShardInfo, Synced};
+pub use info::{Address, DatabaseInfo, Info, NodeInfo, ShardInfo, Synced};
 pub use listener::{ServeError, serve};
 pub use memory::Memory;
 pub use quorate_redis_data::VALUE_LEN_MAX_BYTES;

@@ -33,7 +33,7 @@ use quorate_redis_data::{
 };
 use quorate_redis_server::{
     Address, Client, CommandFailure, Config, DatabaseInfo, DumpFile, Homes, Info, Login, Memory,
-    Node, ServeError, Session, ShardInfo, SlowLog, Store, Synced,
+    NodeInfo, ServeError, Session, ShardInfo, SlowLog, Store, Synced,
 };
 use quorate_resp::Reply;
 use quorate_tls::ClientListener;
@@ -102,7 +102,7 @@ impl Inner {
     /// The members that serve Redis clients, from the perspective of one keyspace. `statuses` are
     /// those of its shards. A node that is cut off names no leader, so that clients ask another
     /// one.
-    fn nodes(&self, keyspace: &Keyspace, statuses: &[ShardStatus]) -> Vec<Node> {
+    fn nodes(&self, keyspace: &Keyspace, statuses: &[ShardStatus]) -> Vec<NodeInfo> {
         let is_cut_off = self.is_cut_off(keyspace);
         let me = self.handle.node_id();
         let responding = reach::responding(&self.handle);
@@ -111,7 +111,7 @@ impl Inner {
             if id == me { Some(status.applied.0) } else { known.map(|(_, position)| position.0) }
         };
         let node = |id: NodeId| {
-            Some(Node {
+            Some(NodeInfo {
                 id: id.0,
                 address: self.address(id)?,
                 is_me: id == me,

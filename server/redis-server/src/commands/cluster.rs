@@ -9,7 +9,7 @@
 //! role for each node, and would skip such a primary when they ask all of them.
 
 use super::server::position;
-use crate::info::{Info, Node, ShardInfo};
+use crate::info::{Info, NodeInfo, ShardInfo};
 use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_redis_data::{SLOTS, slot};
@@ -43,7 +43,7 @@ pub(crate) fn keyslot(_: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
 }
 
 /// A node's ID in the format that Redis clients expect: 40 hexadecimal digits.
-fn name(node: &Node) -> String {
+fn name(node: &NodeInfo) -> String {
     format!("{:040x}", node.id)
 }
 
@@ -63,11 +63,11 @@ pub(crate) fn myshardid(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply 
 
 /// The nodes that serve a shard, its leader first. If that is unknown, this node is first, because
 /// it can report the next leader.
-fn serving<'a>(info: &'a Info, shard: &ShardInfo) -> Vec<&'a Node> {
-    let mut nodes: Vec<&Node> = info.nodes.iter().filter(|node| node.is_connected).collect();
+fn serving<'a>(info: &'a Info, shard: &ShardInfo) -> Vec<&'a NodeInfo> {
+    let mut nodes: Vec<&NodeInfo> = info.nodes.iter().filter(|node| node.is_connected).collect();
     let has_leader = nodes.iter().any(|node| shard.leader == Some(node.id));
     let is_first =
-        |node: &Node| if has_leader { shard.leader == Some(node.id) } else { node.is_me };
+        |node: &NodeInfo| if has_leader { shard.leader == Some(node.id) } else { node.is_me };
     nodes.retain(|node| is_first(node) || shard.is_on(node));
     nodes.sort_by_key(|node| (!is_first(node), node.id));
     nodes
@@ -85,7 +85,7 @@ fn cut_off(info: &Info) -> Option<Reply> {
 }
 
 pub(crate) fn slots(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
-    let node = |node: &Node| {
+    let node = |node: &NodeInfo| {
         Reply::Array(vec![
             Reply::Bulk(node.address.host.clone().into()),
             Reply::Integer(node.address.port.into()),
@@ -111,7 +111,7 @@ pub(crate) fn slots(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
 pub(crate) fn shards(state: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
     let text = |text: &str| Reply::Bulk(text.to_owned().into());
     let port = if state.port.config.tls.is_some() { "tls-port" } else { "port" };
-    let node = |node: &Node, leader: Option<u64>| {
+    let node = |node: &NodeInfo, leader: Option<u64>| {
         let mut fields = vec![
             ("id", text(&name(node))),
             (port, Reply::Integer(node.address.port.into())),
@@ -137,7 +137,7 @@ pub(crate) fn shards(state: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply
 }
 
 /// A node's line in `CLUSTER NODES`. There is no cluster bus port, and there are no ping times.
-fn line(info: &Info, node: &Node) -> String {
+fn line(info: &Info, node: &NodeInfo) -> String {
     let leader = info.nodes.iter().find(|node| node.is_leader).map_or("-".to_owned(), name);
     let (role, above) = if node.is_leader { ("master", "-".to_owned()) } else { ("slave", leader) };
     let own = info.shards.iter().filter(|shard| shard.leader == Some(node.id));
@@ -190,11 +190,11 @@ pub(crate) fn info(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::serving;
-    use crate::info::{Address, Info, Node, ShardInfo};
+    use crate::info::{Address, Info, NodeInfo, ShardInfo};
 
     #[test]
     fn a_shard_lists_only_the_nodes_with_a_copy() {
-        let node = |id| Node {
+        let node = |id| NodeInfo {
             id,
             address: Address { host: "localhost".to_owned(), port: 6379 },
             is_me: id == 1,

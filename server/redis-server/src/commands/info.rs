@@ -6,7 +6,7 @@
 
 use super::server::{COMPATIBILITY_VERSION, last_save};
 use crate::clients::Counts;
-use crate::info::{Address, Info, Node, Synced};
+use crate::info::{Address, Info, NodeInfo, Synced};
 use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_os::{Process, machine_memory_bytes};
@@ -189,7 +189,8 @@ fn replication(_: &ConnectionState, info: &Info, lines: &mut Lines) {
         .put("quorate_reachable_nodes", info.nodes.iter().filter(|node| node.is_connected).count());
     lines.put("quorate_shards", info.shards.len());
     if info.is_leader {
-        let followers: Vec<&Node> = info.others().filter(|node| node.position.is_some()).collect();
+        let followers: Vec<&NodeInfo> =
+            info.others().filter(|node| node.position.is_some()).collect();
         lines.put("role", "master");
         lines.put("connected_slaves", followers.len());
         for (number, follower) in followers.iter().enumerate() {
@@ -201,7 +202,7 @@ fn replication(_: &ConnectionState, info: &Info, lines: &mut Lines) {
     } else {
         lines.put("role", "slave");
         let leader = info.leader();
-        if let Some(Node { address: Address { host, port }, .. }) = leader {
+        if let Some(NodeInfo { address: Address { host, port }, .. }) = leader {
             lines.put("master_host", host);
             lines.put("master_port", port);
         }

@@ -4,7 +4,7 @@
 //! replicas.
 
 use super::server::position;
-use crate::info::{Info, Node};
+use crate::info::{Info, NodeInfo};
 use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -15,12 +15,12 @@ pub const MASTER_NAME: &str = "mymaster";
 /// The master for clients of Redis Sentinel: the first node that leads a shard, among those that
 /// this one reaches.
 #[must_use]
-pub fn sentinel_master(nodes: &[Node]) -> Option<&Node> {
+pub fn sentinel_master(nodes: &[NodeInfo]) -> Option<&NodeInfo> {
     nodes.iter().find(|node| node.is_leader && (node.is_me || node.is_connected))
 }
 
 /// The leader, if the client asks for the right name and it is known.
-fn named<'a>(info: &'a Info, arguments: &[Bytes]) -> Result<&'a Node, Reply> {
+fn named<'a>(info: &'a Info, arguments: &[Bytes]) -> Result<&'a NodeInfo, Reply> {
     if arguments[2] != MASTER_NAME {
         return Err(Reply::error(format!("ERR No such master with that name: use {MASTER_NAME}")));
     }
@@ -29,7 +29,7 @@ fn named<'a>(info: &'a Info, arguments: &[Bytes]) -> Result<&'a Node, Reply> {
 }
 
 /// A node's fields, with the names that clients read.
-fn fields(node: &Node, kind: &str, more: Vec<(&'static str, String)>) -> Reply {
+fn fields(node: &NodeInfo, kind: &str, more: Vec<(&'static str, String)>) -> Reply {
     let address = &node.address;
     let flags =
         if node.is_me || node.is_connected { kind.to_owned() } else { format!("{kind},s_down") };
@@ -49,7 +49,7 @@ fn fields(node: &Node, kind: &str, more: Vec<(&'static str, String)>) -> Reply {
     )
 }
 
-fn master_fields(info: &Info, leader: &Node) -> Reply {
+fn master_fields(info: &Info, leader: &NodeInfo) -> Reply {
     let others = info.nodes.len() - 1;
     let numbers = [
         ("num-slaves", others),
@@ -88,7 +88,7 @@ pub(crate) fn replicas(_: &ConnectionState, info: &Info, arguments: &[Bytes]) ->
         Ok(leader) => leader,
         Err(refusal) => return refusal,
     };
-    let replica = |node: &Node| {
+    let replica = |node: &NodeInfo| {
         let more = vec![
             ("master-link-status", "ok".to_owned()),
             ("master-host", leader.address.host.clone()),
@@ -102,7 +102,7 @@ pub(crate) fn replicas(_: &ConnectionState, info: &Info, arguments: &[Bytes]) ->
 
 /// The other nodes.
 pub(crate) fn sentinels(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
-    let sentinel = |node: &Node| fields(node, "sentinel", Vec::new());
+    let sentinel = |node: &NodeInfo| fields(node, "sentinel", Vec::new());
     let others = || info.nodes.iter().filter(|node| !node.is_me).map(sentinel).collect();
     named(info, arguments).map_or_else(|refusal| refusal, |_| Reply::Array(others()))
 }

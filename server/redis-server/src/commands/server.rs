@@ -1,6 +1,6 @@
 //! Commands that concern the node.
 
-use crate::info::{Address, Info, Node, Synced};
+use crate::info::{Address, Info, NodeInfo, Synced};
 use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -37,7 +37,7 @@ pub(crate) fn role(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
     let text = |text: String| Reply::Bulk(text.into());
     let own = Reply::Integer(position(info.position));
     if info.is_leader {
-        let follower = |node: &Node| {
+        let follower = |node: &NodeInfo| {
             let Address { host, port } = node.address.clone();
             Some(Reply::Array(vec![
                 text(host),
@@ -49,7 +49,9 @@ pub(crate) fn role(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
         return Reply::Array(vec![Reply::text("master"), own, Reply::Array(followers)]);
     }
     let (link, host, port) = match info.leader() {
-        Some(Node { address: Address { host, port }, .. }) => ("connected", host.clone(), *port),
+        Some(NodeInfo { address: Address { host, port }, .. }) => {
+            ("connected", host.clone(), *port)
+        }
         None => ("connect", String::new(), 0),
     };
     Reply::Array(vec![

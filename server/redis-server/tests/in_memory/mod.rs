@@ -10,7 +10,7 @@ use quorate_redis_data::{
     ShardUsage, Transaction, UnixMs, Waiting, Watched,
 };
 use quorate_redis_server::{
-    Address, AuthFailure, Client, CommandFailure, DatabaseInfo, DumpFile, Info, Login, Node,
+    Address, AuthFailure, Client, CommandFailure, DatabaseInfo, DumpFile, Info, Login, NodeInfo,
     Quorum, Session, ShardInfo, Store,
 };
 use quorate_resp::Reply;
@@ -475,7 +475,7 @@ impl Store for InMemory {
             let keys = inner.dataset.keys(number, now()).count() as u64;
             DatabaseInfo { number, keys, expiring: 0 }
         });
-        let leader = self.leader.clone().map(|address| Node {
+        let leader = self.leader.clone().map(|address| NodeInfo {
             id: 10,
             address,
             is_me: false,
