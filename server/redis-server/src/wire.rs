@@ -147,17 +147,21 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
         if self.has_ended {
             return Poll::Ready(Ok(false));
         }
+
         let missing = self.input.missing_len_bytes().min(ARGUMENT_BUFFER_LEN_BYTES);
         let buffer = self.input.buffer();
         buffer.reserve(missing.max(self.read_len_bytes));
         let free_len_bytes = buffer.capacity() - buffer.len();
         let read = ready!(pin!(self.stream.read_buf(buffer)).poll(context))?;
+
         self.has_ended = read == 0;
         self.received_len_bytes += read as u64;
         if !self.count() {
             // The next poll happens only after the event loop has run.
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
+
+        // The read has filled the buffer, so the client probably has more to send.
         if read == free_len_bytes {
             self.read_len_bytes = (self.read_len_bytes * 2).min(READ_LEN_MAX_BYTES);
         }
@@ -178,6 +182,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
                 }
             }
         }
+
         ready!(Pin::new(&mut self.stream).poll_flush(context))?;
         self.sent_len_bytes += self.written as u64;
         self.output.clear();
@@ -210,6 +215,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
             *input = input[..].into();
             self.renewed_at_bytes = self.received_len_bytes;
         }
+
         if self.output.capacity() > KEPT_LEN_MAX_BYTES {
             self.output = Vec::new();
         }

@@ -77,6 +77,7 @@ impl<B: Body<Data = Bytes, Error = CallError> + Unpin> Messages<B> {
         if self.begun_len_bytes()? == 0 {
             self.permit = None;
         }
+
         loop {
             if self.compressed.is_none()
                 && let Some((is_compressed, message)) = self.take()?
@@ -86,12 +87,14 @@ impl<B: Body<Data = Bytes, Error = CallError> + Unpin> Messages<B> {
                 }
                 self.compressed = Some(message);
             }
+
             if self.begun_len_bytes()? > SHORT_LEN_BYTES {
                 self.reserve().await?;
             }
             if let Some(compressed) = self.compressed.take() {
                 return Ok(Some(self.complete(gzip::decompress(&compressed)?)));
             }
+
             let frame = match self.frame_at_once().await {
                 Poll::Ready(frame) => frame,
                 Poll::Pending => {
@@ -121,6 +124,8 @@ impl<B: Body<Data = Bytes, Error = CallError> + Unpin> Messages<B> {
             .await?
             .ok_or_else(|| CallError::internal("the request contains no message"))?;
         self.is_due = false;
+
+        // `next` frees the memory of the message before it, which this one still needs.
         let permit = self.permit.take();
         if !self.body.is_end_stream() && self.next().await?.is_some() {
             return Err(CallError::internal("the request contains more than one message"));
@@ -155,6 +160,7 @@ impl<B: Body<Data = Bytes, Error = CallError> + Unpin> Messages<B> {
             len_bytes => len_bytes,
         };
         let Some(inbox) = &self.inbox else { return Ok(()) };
+
         if self.permit.as_ref().is_none_or(|permit| permit.len_bytes() < len_bytes as u64) {
             self.permit = None;
             self.permit = Some(inbox.receive(len_bytes).await);
@@ -189,12 +195,15 @@ impl<B: Body<Data = Bytes, Error = CallError> + Unpin> Messages<B> {
             self.chunk.advance(PREFIX_LEN_BYTES);
             return Ok(Some((is_compressed, self.chunk.split_to(len_bytes))));
         }
+
+        // The message spans several frames, so it is copied together.
         self.fill(PREFIX_LEN_BYTES);
         let Some(len_bytes) = self.message_len_bytes(&self.partial)? else { return Ok(None) };
         self.fill(PREFIX_LEN_BYTES + len_bytes);
         if self.partial.len() < PREFIX_LEN_BYTES + len_bytes {
             return Ok(None);
         }
+
         let mut message = std::mem::take(&mut self.partial).freeze();
         let is_compressed = message[0] != 0;
         message.advance(PREFIX_LEN_BYTES);

@@ -106,6 +106,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         {
             return Ok(Some(arguments));
         }
+
         match command.run {
             Run::Step(Step::Exec { is_strict: false }) if self.may_join_transaction() => {
                 self.join_transaction().await?;
@@ -138,6 +139,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         else {
             return false;
         };
+
         let may_join = |queued: &Queued| match queued {
             Queued::Data(command) => is_mergeable(command),
             Queued::ServerCommand(command, _) => self.may_defer(command),
@@ -157,6 +159,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !self.pipeline.has_transactions && !self.batch.iter().all(is_mergeable) {
             self.execute_batch().await?;
         }
+
         self.pipeline.has_transactions = true;
         self.defer(Deferred::Exec(places));
         self.batch.extend(commands);
@@ -172,6 +175,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         } else if self.pipeline.is_empty() {
             return self.execute_commands().await;
         }
+
         self.pipeline.replied = 0;
         if self.pipeline.has_transactions {
             Box::pin(self.execute_merged()).await?;
@@ -181,6 +185,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !self.pipeline.is_empty() && !self.state.is_closing {
             self.run_deferred().await?;
         }
+
         self.pipeline = Pipeline::default();
         Ok(())
     }
@@ -229,6 +234,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !self.until_resumed(batch.iter().all(|command| command.spec().is_read())).await {
             return Ok(());
         }
+
         let started_at = Instant::now();
         let mut commands = batch.clone();
         commands[0].begin_merged();
@@ -239,23 +245,28 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Err(CommandFailure::OverQuota(_)) => None,
             Err(failure) => return self.fail_merged(batch.len(), &failure.reply()).await,
         };
+
         let Some(Reply::Array(replies)) = reply else {
             return self.execute_separately(batch).await;
         };
         assert_eq!(replies.len(), batch.len(), "each command of a transaction has a reply");
+
         self.note("exec", batch.len());
         self.specs.clear();
         self.specs.extend(batch.iter().map(Command::spec));
         let response = Ok(Response::Replies(replies));
         self.count(&response, started_at.elapsed());
-        self.write_replies(response, batch.len()).await.map(drop)
+        self.write_replies(response, batch.len()).await?;
+        Ok(())
     }
 
     /// Each transaction and each other command gets this error. Their outcome may be unknown.
     async fn fail_merged(&mut self, count: usize, error: &Reply) -> io::Result<()> {
         let mut done = 0;
         for (position, deferred) in std::mem::take(&mut self.pipeline.deferred) {
-            (done..position).for_each(|_| self.append_reply(error));
+            for _ in done..position {
+                self.append_reply(error);
+            }
             done = position;
             if let Deferred::Exec(places) = deferred {
                 done += data_commands(&places);
@@ -264,7 +275,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 self.complete(deferred).await?;
             }
         }
-        (done..count).for_each(|_| self.append_reply(error));
+
+        for _ in done..count {
+            self.append_reply(error);
+        }
         Ok(())
     }
 
@@ -278,6 +292,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             if self.state.is_closing {
                 return Ok(());
             }
+
             let Deferred::Exec(places) = deferred else {
                 self.complete(deferred).await?;
                 continue;
@@ -289,6 +304,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 self.append_reply(&refusal);
             }
         }
+
         self.batch.extend(rest);
         self.execute_commands().await
     }
