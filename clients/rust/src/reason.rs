@@ -1,7 +1,7 @@
 //! The errors of a server that the client must tell apart, although they share a code.
 //!
 //! **Invariant:** only this module compares the text of an error, and only with texts of etcd and
-//! gRPC. These never change, because all etcd clients compare them. Quorate's own errors have a name.
+//! gRPC. These never change, because all etcd clients compare them. Our own errors have a name.
 
 use tonic::Status;
 

@@ -1,6 +1,6 @@
 //! Remembers that a `WATCH` was refused, so that the next `EXEC` fails.
 //!
-//! A client that sends `WATCH`, `MULTI` and `EXEC` together sees the refusal too late. Without this,
+//! A client that sends `WATCH`, `MULTI` and `EXEC` together sees the refusal too late. Otherwise,
 //! its transaction would run without its condition.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! The prefix of each message: `compressed u8 | length u32 BE | message`.
 
-use super::Status;
+use super::CallError;
 use bytes::{BufMut, BytesMut};
 use prost::Message;
 use quorate_node::RefusalCause;

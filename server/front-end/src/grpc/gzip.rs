@@ -3,7 +3,7 @@
 //! A message of 2 KiB can expand to 2 MiB. So it is decompressed only if its declared length is
 //! allowed and has memory, and never beyond this length.
 
-use super::Status;
+use super::CallError;
 use flate2::read::GzDecoder;
 use http::HeaderValue;
 use quorate_types::Bytes;

@@ -1,6 +1,6 @@
 //! Request bodies.
 
-use super::Status;
+use super::CallError;
 use http_body::{Body, Frame, SizeHint};
 use quorate_types::Bytes;
 use std::pin::Pin;

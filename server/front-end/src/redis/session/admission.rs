@@ -99,7 +99,7 @@ impl RedisSession {
         keyspace.admit(&mut self.permits, requests).map_err(CommandFailure::OverQuota)
     }
 
-    /// Delays a refusal by a quota, so that a client that repeats at once cannot keep the node busy.
+    /// Delays a refusal by a quota, so that repeating it at once cannot keep the node busy.
     pub(super) async fn pace(
         &mut self,
         keyspace_index: usize,

@@ -315,7 +315,7 @@ impl RedisSession {
 
         let waiting = request.waiting().filter(|_| level.has_leader());
         let is_blocking = waiting.is_some();
-        let (unblocked, _blocked) =
+        let (unblocked, blocked) =
             is_blocking.then(|| self.store.waiting.enter(self.client)).unzip();
         let Quorum { reads, writes } = self.quorum;
         let mut options = RedisOptions {
@@ -348,6 +348,7 @@ impl RedisSession {
             };
             response
         };
+        drop(blocked);
 
         let RoutedResponse { mut body, seen, failures, .. } = response.map_err(explain)?;
         let failures: Vec<_> =
@@ -552,9 +553,8 @@ impl Session for RedisSession {
     }
 
     fn audit(&self, name: &str, database: u16, arguments: &[Bytes], reply: Option<&Reply>) {
-        let reply = reply.unwrap_or(&Reply::OK);
         let action = || name.replace('|', " ");
-        if let Some(denial) = Failure::of_denial(reply) {
+        if let Some(denial) = reply.and_then(Failure::of_denial) {
             // The successes of these commands do not count for a keyspace, so neither does this.
             let keys = audit_targets(name, arguments).cloned().collect();
             return self.record_failure(None, &action(), database, Failure { keys, ..denial });
@@ -569,7 +569,7 @@ impl Session for RedisSession {
         self.store.handle.audit().record(kind, || {
             let targets = audit_targets(name, arguments).map(|name| audit_name(name)).collect();
             let event = self.audit_event(&action(), database, targets);
-            AuditEvent { outcome: audit::outcome_of(reply), ..event }
+            AuditEvent { outcome: audit::outcome_of(reply.unwrap_or(&Reply::OK)), ..event }
         });
     }
 

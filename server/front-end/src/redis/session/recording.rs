@@ -10,7 +10,7 @@ use crate::outcome::{self, Outcome};
 use crate::redis::summary::Label;
 use quorate_driver::Keyspace;
 use quorate_node::RefusalCause;
-use quorate_redis_data::{Command, Request, Response};
+use quorate_redis_data::{Command, Response};
 use quorate_redis_server::{CommandFailure, Quorum};
 use quorate_resp::Reply;
 use std::time::Duration;
