@@ -17,6 +17,19 @@ pub enum Step {
 }
 
 const STEPS: u64 = 20;
+const INCREMENTS: [&str; 8] = [
+    "9223372036854775807",
+    "-9223372036854775808",
+    "9223372036854775808",
+    "0",
+    "10",
+    "-7",
+    "1000",
+    "3",
+];
+/// Each is in the past, or so far away that no key expires while the sequence runs.
+const EXTREME_TIMES: [&str; 5] =
+    ["9223372036854775807", "-9223372036854775808", "0", "-7", "9223372036854775"];
 const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// Command templates with placeholders: K key, V value, F field, M member, I small integer, N any
@@ -397,28 +410,8 @@ impl Draw {
             "Y" => (self.rng.between(100, 100_000) * 1_000).to_string(),
             "H" => self.pick(&["-3", "0", "1000000"]).to_owned(),
             "T" => self.pick(&["4000000000", "4100000000", "4100000000000", "1"]).to_owned(),
-            "N" => self
-                .pick(&[
-                    "9223372036854775807",
-                    "-9223372036854775808",
-                    "9223372036854775808",
-                    "0",
-                    "10",
-                    "-7",
-                    "1000",
-                    "3",
-                ])
-                .to_owned(),
-            // Long enough that no key expires while the sequence runs.
-            "B" => self
-                .pick(&[
-                    "9223372036854775807",
-                    "-9223372036854775808",
-                    "0",
-                    "-7",
-                    "9223372036854775",
-                ])
-                .to_owned(),
+            "N" => self.pick(&INCREMENTS).to_owned(),
+            "B" => self.pick(&EXTREME_TIMES).to_owned(),
             "X" => self.number(),
             "V" => self.value(),
             arg => arg.to_owned(),

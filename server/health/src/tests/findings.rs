@@ -191,7 +191,8 @@ const CASES: &[Case] = &[
     ),
     (
         |world| {
-            (begin_job(world, 60), world.node(2).jobs.clear(), world.node(2).catalog_version += 1).0;
+            (begin_job(world, 60), world.node(2).jobs.clear(), world.node(2).catalog_version += 1)
+                .0;
         },
         "",
     ),

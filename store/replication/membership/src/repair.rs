@@ -117,7 +117,8 @@ impl Repair {
             match self.danger(id, list, capacities).or(is_early.then_some(Withheld::AfterOutage)) {
                 None => return Some(MemberCommand::Mark { id, is_dead: true }),
                 reason => {
-                    self.withheld.extend(list.shards_placed_on(id).next().and(Some(id)).zip(reason));
+                    self.withheld
+                        .extend(list.shards_placed_on(id).next().and(Some(id)).zip(reason));
                 }
             }
         }

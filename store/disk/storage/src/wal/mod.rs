@@ -131,8 +131,8 @@ impl Wal {
     /// Adds a write to the next batch. It is durable once [`Wal::sync`] has returned.
     ///
     /// # Errors
-    /// [`WalError::BatchTooLarge`]: nothing was added, sync first. [`WalError::Stopped`]: the log accepts nothing
-    /// anymore.
+    /// [`WalError::BatchTooLarge`]: nothing was added, sync first. [`WalError::Stopped`]: the log
+    /// accepts nothing anymore.
     ///
     /// # Panics
     /// If the entries have gaps, among themselves or after the end of the log, or start at or below
@@ -168,8 +168,8 @@ impl Wal {
     /// a segment, also a rename.
     ///
     /// # Errors
-    /// [`WalError::Stopped`]: whether data appended since the last sync is durable is unknown until the log is opened
-    /// again; earlier data is durable.
+    /// [`WalError::Stopped`]: whether data appended since the last sync is durable is unknown until
+    /// the log is opened again; earlier data is durable.
     pub fn sync(&mut self) -> Result<(), WalError> {
         self.check_running()?;
         if self.batch.is_empty() {

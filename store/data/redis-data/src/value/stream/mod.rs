@@ -208,7 +208,8 @@ impl Stream {
         match last {
             Some(last) => self.entries.at_mut(last).add(id, pairs),
             None => {
-                self.entries.insert(self.entries.len(), NameTable::new(id, Entries::new(id, pairs)));
+                self.entries
+                    .insert(self.entries.len(), NameTable::new(id, Entries::new(id, pairs)));
             }
         }
         let Totals { counters, len, len_bytes, digest } = &mut self.totals;
