@@ -164,7 +164,12 @@ impl Node {
         })
         .unwrap();
         for keyspace in running.handle().keyspaces() {
-            keyspace.status().wait_for(|status| status.leader.is_some()).await.unwrap();
+            keyspace
+                .first_shard()
+                .status()
+                .wait_for(|status| status.leader.is_some())
+                .await
+                .unwrap();
         }
 
         let front = serve_with(running.handle().clone(), options(TTL)).await;
