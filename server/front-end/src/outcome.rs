@@ -43,6 +43,7 @@ pub(crate) struct Request<'a> {
 }
 
 /// How a request has ended.
+#[derive(Clone, Copy)]
 pub(crate) enum Outcome<'a> {
     Succeeded {
         is_read: bool,

@@ -61,7 +61,7 @@ impl Target {
             match argument.as_str() {
                 "--shards" => target.kind = Kind::Sharded,
                 "--binary" if arguments.len() > 0 => {
-                    target.binary = arguments.next().map(PathBuf::from)
+                    target.binary = arguments.next().map(PathBuf::from);
                 }
                 _ => others.push(argument.clone()),
             }

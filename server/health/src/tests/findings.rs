@@ -88,7 +88,8 @@ const CASES: &[Case] = &[
     ),
     (
         |world| {
-            (unreach(world, "h:6379"), world.node(2).redis_address = Some("h:6379".to_owned())).0;
+            unreach(world, "h:6379");
+            world.node(2).redis_address = Some("h:6379".to_owned());
         },
         "warning client-port-unreachable n2",
     ),
@@ -191,8 +192,9 @@ const CASES: &[Case] = &[
     ),
     (
         |world| {
-            (begin_job(world, 60), world.node(2).jobs.clear(), world.node(2).catalog_version += 1)
-                .0;
+            begin_job(world, 60);
+            world.node(2).jobs.clear();
+            world.node(2).catalog_version += 1;
         },
         "",
     ),

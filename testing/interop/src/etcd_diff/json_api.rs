@@ -167,7 +167,7 @@ fn put(label: &str, value: &Value, depth: usize, page: &mut String) {
         }
         Value::Array(items) => items.iter().for_each(|item| put(label, item, depth, page)),
         Value::String(text) if text.parse::<i128>().is_ok() => {
-            *page += &format!("{indent}{label}: {text}\n")
+            *page += &format!("{indent}{label}: {text}\n");
         }
         Value::Number(number) => *page += &format!("{indent}{label}: {number} as a number\n"),
         other => *page += &format!("{indent}{label}: {other}\n"),

@@ -40,7 +40,7 @@ impl Options {
                 "--etcdctl" => options.etcdctl = (value != BOTH).then(|| value.into()),
                 "--binary" => options.binary = Some(value.into()),
                 "--script" if SCRIPTS.contains(&value.as_str()) => {
-                    options.script = Some(value.to_owned())
+                    options.script = Some(value.to_owned());
                 }
                 "--script" => {
                     return Err(format!(

@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn calls_are_distinguished_from_command_lines() {
         let check = |line: &str, expect: bool| {
-            assert_eq!(is_direct(&parse(line)[0].call), expect, "{line}")
+            assert_eq!(is_direct(&parse(line)[0].call), expect, "{line}");
         };
         check("KV.Range key: \"a\"", true);
         check("@TOKEN KV.Range key: \"a\"", true);

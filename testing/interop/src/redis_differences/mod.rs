@@ -106,7 +106,7 @@ mod tests {
     fn a_difference_is_found_by_its_name_or_its_reply() {
         let known = "\n## roles\nname: ROLE\n\n## with shards: sorting\nreply: other shards\n";
         let check = |kind, difference, expect| {
-            assert_eq!(row(known, kind, difference), expect, "{difference}")
+            assert_eq!(row(known, kind, difference), expect, "{difference}");
         };
         check(Kind::OneShard, "ROLE\nslave", Some("roles"));
         check(Kind::OneShard, "GET ROLE\nROLE", None);

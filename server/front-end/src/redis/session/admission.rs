@@ -29,6 +29,15 @@ pub(super) struct FollowUp {
     scripts: Vec<(usize, Command)>,
 }
 
+impl FollowUp {
+    /// Ends the lines in the audit log of a request that no shard has replied to.
+    pub(super) fn fail(self, failure: CommandFailure) {
+        for (_, line) in self.audited {
+            line.fail(&Failure::of_command(failure));
+        }
+    }
+}
+
 /// Why [`RedisSession::check`] rejects a command.
 pub(super) enum Rejection {
     Failed(CommandFailure),
@@ -157,18 +166,12 @@ impl RedisSession {
         keyspace_index: usize,
         follow_up: Option<Box<FollowUp>>,
         is_transaction: bool,
-        response: Result<&mut Response, CommandFailure>,
+        response: &mut Response,
     ) {
         let replies = match response {
-            Ok(Response::Replies(replies)) => replies,
-            Ok(Response::Watching(watched)) => {
+            Response::Replies(replies) => replies,
+            Response::Watching(watched) => {
                 return bind(watched, self.databases.keyspaces[keyspace_index].id());
-            }
-            Err(failure) => {
-                for (_, line) in follow_up.into_iter().flat_map(|follow_up| follow_up.audited) {
-                    line.fail(&Failure::of_command(failure));
-                }
-                return;
             }
         };
 

@@ -285,8 +285,13 @@ impl RedisSession {
 
         let is_transaction = matches!(request, Request::Transaction { .. });
         let mut response = self.send(keyspace_index, request).await;
-        let result = response.as_mut().map_err(|failure| *failure);
-        self.finish(keyspace_index, follow_up, is_transaction, result);
+        match (&mut response, follow_up) {
+            (Ok(response), follow_up) => {
+                self.finish(keyspace_index, follow_up, is_transaction, response);
+            }
+            (Err(failure), Some(follow_up)) => follow_up.fail(*failure),
+            (Err(_), None) => {}
+        }
         response
     }
 
@@ -757,7 +762,7 @@ impl Session for RedisSession {
             self.summary.begin(request);
             self.summary.took = Some(took);
             self.summary.executed = took;
-            self.finish(index, follow_up, false, Ok(&mut response));
+            self.finish(index, follow_up, false, &mut response);
             self.record_response(Ok(&response));
         }
         Some((response, took))

@@ -77,7 +77,7 @@ impl Caller {
             let key = format!("leased/{}/{turn}", self.at);
             match self.make(key, turn as i64 + 1).await {
                 Some(leased) => {
-                    self.watch_over(leased, mix(self.at, turn) % (MAX_RENEWALS + 1)).await
+                    self.watch_over(leased, mix(self.at, turn) % (MAX_RENEWALS + 1)).await;
                 }
                 None => self.scene.pace(false).await,
             }
