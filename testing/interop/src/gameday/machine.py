@@ -113,6 +113,8 @@ class Machine:
         self.is_cut_off = False
         # Why its node has ended without being told to.
         self.deaths = []
+        # When the run has last started it. A restart after a crash does not count.
+        self.started_at = 0
         # Whether it is removed from its cluster, so that its node ends by itself.
         self.may_exit = False
 
@@ -152,6 +154,7 @@ class Machine:
         if self.should_run:
             return
         self.should_run = True
+        self.started_at = time.monotonic()
         self.read_notices()
         self.has_started = False
         self.process = self.spawn()

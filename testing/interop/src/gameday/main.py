@@ -128,14 +128,18 @@ def matching(pattern):
     raise ValueError(f"no pair matches {pattern}: --list shows the names")
 
 
+def listed_as(how_often, names):
+    return [failure for failure in KNOWN if any(fnmatch.filter(names, pattern) for pattern in failure.get(how_often, []))]
+
+
 def judge(names, symptoms, refusal):
     """Compares the symptoms with the known failures of these pairs. Returns the result, and lines that explain it."""
-    listed = [failure for failure in KNOWN if any(fnmatch.filter(names, pattern) for pattern in failure["pairs"])]
+    certain = listed_as("always", names)
+    listed = certain + listed_as("sometimes", names)
     new = [symptom for symptom in symptoms if not any(re.search(failure["symptom"], symptom) for failure in listed)]
     if new:
         return "FAILED", new
 
-    certain = [failure for failure in listed if not failure.get("sometimes")]
     gone = [failure for failure in certain if not any(re.search(failure["symptom"], symptom) for symptom in symptoms)]
     if gone:
         return "FIXED", [f"known.toml lists this fault, but it has not shown: {failure['cause']}" for failure in gone]
@@ -214,7 +218,8 @@ def print_matrix(results):
 def main():
     arguments = parse_arguments()
     for failure in KNOWN:
-        assert all(fnmatch.filter([*PAIRS, LONG], pattern) for pattern in failure["pairs"]), f"no such pair: {failure}"
+        patterns = failure.get("always", []) + failure.get("sometimes", [])
+        assert patterns and all(fnmatch.filter([*PAIRS, LONG], pattern) for pattern in patterns), f"no such pair: {failure}"
 
     # A condition leaks thousands of connections.
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -254,7 +254,7 @@ def split(cluster):
     until("the keyspace has 6 shards", lambda: len(cluster.keyspace("bank")["shards"]) == 6)
 
 
-@procedure(refusal_if_degraded=r"does not respond|is down", refusal=NO_ROOM, once=True)
+@procedure(refusal_if_degraded=r"does not respond|is down|must respond", refusal=NO_ROOM, once=True)
 def convert(cluster):
     """Changes the consistency levels of two keyspaces."""
     cluster.operate("quorate keyspace alter sessions --level linearizable --unset writes --unset local_conditions --yes")

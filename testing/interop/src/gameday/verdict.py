@@ -263,7 +263,8 @@ class Run:
                 self.report("health", f"warns of {kind} without a fault:", problems[kind])
 
     def is_overdue(self, client):
-        return client.failing_since and time.monotonic() - client.failing_since >= 2 * OUTAGE_S
+        """A node cannot know what has failed while it was stopped."""
+        return client.failing_since and time.monotonic() - max(client.failing_since, client.machine.started_at) >= 2 * OUTAGE_S
 
     def seconds_since(self, moment):
         """Without the time in which the cluster may notice the condition."""
@@ -279,8 +280,9 @@ class Run:
             try:
                 self.cluster.operate(command.replace("NODE", self.cluster.serving()[0].host))
             except Failed as error:
-                # `status` exits with 1 for a critical finding.
-                if not command.startswith("quorate status"):
+                # A `status` also exits with 1 if it has worked, and shows a problem.
+                shows_problem = re.match(r"quorate (\S+ )?status", command) and " quorate: " not in str(error)
+                if not shows_problem:
                     self.report("advice", finding["kind"], str(error))
 
     def recover(self, usual):
