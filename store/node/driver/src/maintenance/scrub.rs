@@ -79,7 +79,10 @@ impl Scrubber {
             && self.node.uptime() >= ended_at + interval.min(Duration::from_secs(DELAY_S))
     }
 
+    /// Reads the small files, the log and the tables once, on the thread `scrub`. Damage and errors
+    /// do not end the pass. It returns `Break` only if the node stops.
     fn pass(&self) -> ControlFlow<()> {
+        // The shards of a keyspace share their tables, so one shard reports the size of all.
         let tables = self
             .node
             .hosted_keyspaces()
@@ -93,6 +96,8 @@ impl Scrubber {
             .storage
             .scrub_interval
             .map_or(1, |interval| interval.as_secs().max(1));
+        // The pass aims at half of the interval. Without one, it is requested, and `pace` uses the
+        // fastest rate.
         let bytes_per_s =
             (2 * total_bytes / interval_s).clamp(SLOWEST_BYTES_PER_S, FASTEST_BYTES_PER_S);
         self.check_small_files();
@@ -147,6 +152,7 @@ impl Scrubber {
         }
     }
 
+    /// The sequence number and the end offset of each segment of the log.
     fn segments(&self) -> Vec<(u64, u64)> {
         let (found, response) = mpsc::sync_channel(1);
         self.log.send(LogJob::Segments { found });

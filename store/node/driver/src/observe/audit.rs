@@ -187,6 +187,9 @@ impl AuditLog {
         }
     }
 
+    /// Writes a line to the newer file, on the caller's thread and without a sync. If the line does
+    /// not fit, that file first replaces the older one. After an error, the file is closed, and the
+    /// next call opens it again.
     fn append(&self, dir: &Path, open: &mut OpenFile, line: &[u8]) -> io::Result<()> {
         let [older, newer] = [".1", ""].map(|age| dir.join(format!("{}{age}.jsonl", open.stem)));
         let create = || {
@@ -195,6 +198,7 @@ impl AuditLog {
             file.metadata().map(|metadata| (file, metadata.len()))
         };
         let (mut file, mut len_bytes) = open.file.take().map_or_else(create, Ok)?;
+        // An empty file takes a line of any length. Renaming it would only lose the older lines.
         if len_bytes > 0 && len_bytes + line.len() as u64 > self.file_len_max_bytes {
             fs::rename(&newer, older)?;
             (file, len_bytes) = create()?;

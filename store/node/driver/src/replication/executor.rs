@@ -94,7 +94,10 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// Must be called on the executor's own thread, inside a `LocalSet`.
+    /// Creates an executor without shards, and links it with the members.
+    ///
+    /// Must be called on the executor's own thread, inside a `LocalSet`. It keeps the runtime of
+    /// that thread, and reads how long that thread has waited for a processor.
     pub fn new(
         position: usize,
         worker: WorkerId,

@@ -433,10 +433,14 @@ impl NodeShared {
         self.has_log_failed.load(Ordering::SeqCst)
     }
 
-    /// Records a failure, after which the node must stop serving requests. Only the first failure
-    /// counts, with one exception: a node that continues with reduced function still stops when it
-    /// is removed, or repairs its log.
+    /// Records a failure, and wakes those that watch for one. Any thread may call this. It stops
+    /// nothing itself.
+    ///
+    /// Only the first failure counts, with two exceptions. The node keeps running after `Log` and
+    /// `Diverged`, so `Removed` replaces both. `Restart` replaces `Log`, to repair the log.
     pub fn fail(&self, failure: NodeFailure) {
+        // The flag is set even if this failure does not count, so that the node does not record a
+        // clean shutdown.
         let is_log = matches!(failure, NodeFailure::Log { .. } | NodeFailure::Panicked { .. });
         self.has_log_failed.fetch_or(is_log, Ordering::SeqCst);
         self.failure.send_if_modified(|known| {

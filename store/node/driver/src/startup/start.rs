@@ -430,8 +430,12 @@ impl Running {
         Ok(())
     }
 
+    /// Starts the thread `scrub`, which runs until the node stops. The node must have a data
+    /// directory.
     fn start_scrubber(&mut self, disk: Arc<dyn Disk>, reader: WalReader) -> std::io::Result<()> {
         let host = self.host.clone();
+        // The scrubber calls this if a copy of a small file is damaged. `host` is empty once the
+        // node has begun to stop.
         let rewrite_gaps = Box::new(move || {
             if let Some(Err(error)) =
                 host.hold().as_mut().map(|(_, catalog)| catalog.rewrite_record())
