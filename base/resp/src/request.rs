@@ -242,6 +242,7 @@ impl RequestParser {
                         Some(args) => return Ok(Some(args)),
                     },
                 },
+
                 Next::Length { left: 0 } => {
                     let exceeded = self.exceeded.take();
                     // This also resets the parser after a request that was skipped.
@@ -265,6 +266,7 @@ impl RequestParser {
                     self.at += len + 2;
                     self.next = Next::Length { left: left - 1 };
                 }
+
                 Next::Skipped { left, len: 0 } => self.next = Next::Length { left: left - 1 },
                 Next::Skipped { left, len } => {
                     let here = len.min(self.buffer.len());

@@ -25,6 +25,7 @@ impl Reply {
     /// Appends the encoded reply for a client that uses `protocol`.
     pub fn write(&self, protocol: Protocol, out: &mut Vec<u8>) {
         let is_3 = protocol == Protocol::Resp3;
+
         match self {
             Reply::Status(text) => put_line(out, b'+', text),
             Reply::Error(text) => put_line(out, b'-', text),
@@ -54,6 +55,7 @@ impl Reply {
             Reply::BigNumber(digits) if is_3 => put_line(out, b'(', digits),
             Reply::BigNumber(digits) => put_bulk(out, digits),
             Reply::Memoized(memoized) => out.extend_from_slice(memoized.written(protocol)),
+
             Reply::Array(_)
             | Reply::Set(_)
             | Reply::Push(_)

@@ -44,6 +44,7 @@ impl World {
                 .map(Result::unwrap);
         let world =
             World { http: http.local_addr().unwrap(), redis: redis.local_addr().unwrap(), node };
+
         let auth = AuthOptions { bcrypt_cost: 4, ..AuthOptions::default() };
         let handle = world.node.handle();
         tokio::spawn(serve(
@@ -57,6 +58,7 @@ impl World {
             quorate_redis_server::Config::default(),
             pending(),
         ));
+
         let admin = world.client(None);
         for name in ["root", "own", SECRET] {
             let user = pb::AuthUserAddRequest {
@@ -73,6 +75,7 @@ impl World {
                 })
                 .await
                 .unwrap();
+
             let homes: Vec<String> = [name.to_owned(), format!("{name}-cache")]
                 .into_iter()
                 .filter(|_| name != "root")
@@ -89,6 +92,7 @@ impl World {
                 .await
                 .unwrap();
         }
+
         admin.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
         world
     }

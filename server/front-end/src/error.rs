@@ -43,6 +43,7 @@ fn refusal_status(refusal: Refusal) -> CallError {
             "the request needs too much memory or work, and nothing was changed: split it into smaller transactions, \
              or read and delete fewer keys at once",
         ),
+
         Refusal::NeedsLargerBudget => return overloaded(),
         Refusal::Held => return failure(RequestFailure::Fenced, false),
         Refusal::Fenced => return failure(RequestFailure::ReadOnly, false),
@@ -57,15 +58,18 @@ fn refusal_status(refusal: Refusal) -> CallError {
         Refusal::Members(refusal) => {
             return member_refusal(refusal).caused_by(RefusalCause::Client);
         }
+
         Refusal::Compacted { .. } => {
             (Code::OutOfRange, "mvcc: required revision has been compacted")
         }
         Refusal::FutureRevision => {
             (Code::OutOfRange, "mvcc: required revision is a future revision")
         }
+
         Refusal::LeaseTtlTooLarge => (Code::OutOfRange, "too large lease TTL"),
         Refusal::LeaseNotFound => (Code::NotFound, "requested lease not found"),
         Refusal::LeaseExists => (Code::FailedPrecondition, "lease already exists"),
+
         Refusal::SessionNotFound => (
             Code::FailedPrecondition,
             "no such write session; it is unknown whether the write was applied before",
@@ -74,6 +78,7 @@ fn refusal_status(refusal: Refusal) -> CallError {
             Code::OutOfRange,
             "the write's number is already acknowledged, or too far above the last acknowledged one",
         ),
+
         Refusal::UserNameEmpty => (Code::InvalidArgument, "user name is empty"),
         Refusal::RoleNameEmpty => (Code::InvalidArgument, "role name is empty"),
         Refusal::InvalidAuthManagement => (Code::InvalidArgument, "invalid auth management"),
@@ -89,10 +94,12 @@ fn refusal_status(refusal: Refusal) -> CallError {
         }
         Refusal::RootUserMissing => (Code::FailedPrecondition, "root user does not exist"),
         Refusal::RootRoleMissing => (Code::FailedPrecondition, "root user does not have root role"),
+
         Refusal::NotForSessions => {
             (Code::InvalidArgument, "a write session does not support this call")
         }
     };
+
     status(code, text)
 }
 

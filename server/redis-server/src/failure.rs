@@ -93,6 +93,7 @@ impl fmt::Display for CommandFailure {
             CommandFailure::Failed(RequestFailure::Stopped) => {
                 "UNKNOWN this node is shutting down: a write may have been applied; read the data from another node before you repeat it"
             }
+
             CommandFailure::TooStale { max_staleness } => {
                 return write!(
                     f,
@@ -105,6 +106,7 @@ impl fmt::Display for CommandFailure {
             CommandFailure::BehindSession => {
                 "TRYAGAIN this node did not get in time what the session has seen elsewhere, so nothing was done: use another node, or try again"
             }
+
             CommandFailure::DiskAlmostFull => {
                 return unable(f, &"its disk is almost full, and the command may add data");
             }

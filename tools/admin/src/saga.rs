@@ -248,6 +248,7 @@ impl Args {
 
     async fn dispatch(&self) -> Result<(), Failure> {
         let api = &Sagas::connect(&self.connection).await?;
+
         match &self.command {
             Command::Definition(Definitions::Apply { file }) => self.define(api, file).await,
             Command::Definition(Definitions::List) if self.json => {
@@ -264,12 +265,14 @@ impl Args {
                 self.delete(api, definition, *version, *confirmation).await
             }
             Command::Service(command) => command.run(api, self.json).await,
+
             Command::Start { definition, input, id, wait } => {
                 self.start(api, definition, input, id.as_deref(), *wait).await
             }
             Command::List { limit, filter } => self.list(api, *limit, filter).await,
             Command::Count { filter } => self.count(api, filter).await,
             Command::Show { id } => self.show(&api.get(&path_of(id)).await?),
+
             Command::Cancel { target, reason } => {
                 self.operate(api, target, "cancel", [("reason", reason.as_str().into())].into())
                     .await

@@ -40,11 +40,13 @@ fn evaluate(dir: &Path, day: &str) -> Result<()> {
     };
     let healthy = fs::read_to_string(sample?.path())?;
     let healthy = parse(&healthy)?;
+
     let list: Value = serde_json::from_slice(&fs::read(
         dir.join(format!("rca_data/{day}/{day}-fault_list.json")),
     )?)?;
     let faults =
         list.as_object().ok_or("no list of faults")?.values().filter_map(Value::as_array).flatten();
+
     let mut cases = 0;
     let mut right_with_window = 0;
     let mut right_alone = 0;
@@ -61,16 +63,19 @@ fn evaluate(dir: &Path, day: &str) -> Result<()> {
         if !FAULTS.contains(&kind) || !path.exists() {
             continue;
         }
+
         let faulty = fs::read_to_string(path)?;
         let (all, window) = join(&healthy, &parse(&faulty)?);
         let with_window = cause(&all, Some(&window));
         let alone = cause(&all, None);
         let expected = service(field("inject_pod")?);
+
         println!("{time} {kind} of {expected}: {with_window:?} with the window, {alone:?} without");
         cases += 1;
         right_with_window += u32::from(with_window.as_deref() == Ok(expected));
         right_alone += u32::from(alone.as_deref() == Ok(expected));
     }
+
     println!(
         "{day}: of {cases} faults, {right_with_window} are named with the window, {right_alone} without"
     );

@@ -70,6 +70,7 @@ pub(super) fn lines(route: &str) -> Vec<(String, bool)> {
         _ if route.contains(['*', '{']) => panic!("list the extreme requests for {route} here"),
         _ => &["GET ", "GET ?verbose&exclude=N", "POST ", "PUT ", "DELETE "],
     };
+
     let path = route.trim_end_matches('*');
     let mut lines = Vec::new();
     for (method, rest) in below.iter().filter_map(|line| line.split_once(' ')) {
@@ -115,6 +116,7 @@ pub(super) fn bodies() -> Vec<(String, String)> {
     let mut bodies = vec![("no body".to_owned(), String::new())];
     // The fields that routes look for, so that the value is used.
     let fields = r#""reason":"r","step":"w","fingerprint":"f","attempt":{"scope":"s","key":"k"}"#;
+
     for len_bytes in LENS_BYTES {
         let repeated = |item: &str| item.repeat(len_bytes / item.len());
         let numbered = |item: &dyn Fn(usize) -> String| {
@@ -122,6 +124,7 @@ pub(super) fn bodies() -> Vec<(String, String)> {
         };
         let rule =
             |n| format!(r#"{{"key":"{n}","rate_limit":{{"unit":"day","requests_per_unit":1}}}},"#);
+
         let all = [
             ("objects", format!(r#"{{"input":[{}0],{fields}}}"#, repeated(r#"{"":0},"#))),
             (
@@ -131,6 +134,7 @@ pub(super) fn bodies() -> Vec<(String, String)> {
             ("tables", numbered(&|n| format!("{n}.a.a.a.a.a.a.a.a=1\n"))),
         ];
         bodies.extend(all.map(|(name, body)| (format!("{len_bytes} bytes of {name}"), body)));
+
         if len_bytes == LENS_BYTES[0] {
             let all = [
                 ("a text", format!(r#"{{"input":"{}",{fields}}}"#, repeated("x"))),
@@ -152,5 +156,6 @@ pub(super) fn bodies() -> Vec<(String, String)> {
             bodies.extend(all.map(|(name, body)| (name.to_owned(), body)));
         }
     }
+
     bodies
 }

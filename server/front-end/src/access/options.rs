@@ -118,12 +118,14 @@ fn jwt<'a>(options: impl Iterator<Item = &'a str>) -> Result<JwtKeys, AuthOption
             return Err(unknown());
         }
     }
+
     let method = method.unwrap_or_default();
     let algorithm: Algorithm =
         method.parse().map_err(|_| AuthOptionsError::UnknownMethod(method.to_owned()))?;
     let ttl = ttl
         .map_or(Some(JWT_TTL), time)
         .ok_or_else(|| AuthOptionsError::BadTtl(ttl.unwrap_or_default().to_owned()))?;
+
     let wrong = |file: &str| {
         let file = file.to_owned();
         let method = method.to_owned();
@@ -141,6 +143,7 @@ fn jwt<'a>(options: impl Iterator<Item = &'a str>) -> Result<JwtKeys, AuthOption
         (Some(file), _) => verifying_key(algorithm, &read(file)?).map_err(wrong(file))?,
         _ => return Err(AuthOptionsError::NoKey),
     };
+
     Ok(JwtKeys { algorithm, signing, verifying, ttl })
 }
 

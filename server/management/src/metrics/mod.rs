@@ -98,6 +98,7 @@ fn raft(text: &mut MetricsText, server: &Server, served: &Served) {
     let status = served.status();
     let applied = served.keyspace.local_view().applied().0;
     let flag = u8::from;
+
     text.gauge(
         "etcd_server_has_leader",
         "Whether this member knows a leader.",
@@ -119,6 +120,7 @@ fn raft(text: &mut MetricsText, server: &Server, served: &Served) {
         "Leader changes that this member has seen.",
         changes,
     );
+
     text.gauge(
         "etcd_server_proposals_committed_total",
         "The index of the last committed log entry.",

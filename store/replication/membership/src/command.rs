@@ -155,6 +155,7 @@ impl MemberCommand {
                     .flat_map(MemberStep::commands)
                     .try_for_each(|command| command.validate())
             }
+
             MemberCommand::Add { member: Member { peer_urls, .. } }
             | MemberCommand::Update { peer_urls, .. }
                 if peer_urls.is_empty() =>
@@ -168,6 +169,7 @@ impl MemberCommand {
             MemberCommand::Publish { member } => {
                 check_len(&member.name, member.client_urls.iter().chain([&member.region]))
             }
+
             MemberCommand::Confirm { .. }
             | MemberCommand::JobProgress { .. }
             | MemberCommand::Backup(_)

@@ -45,6 +45,7 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
         let (step, next) = redis::begin(call, knows);
         return (Step::Redis(step), next);
     }
+
     let command = match call {
         ApiCall::Get { .. } | ApiCall::Transact { .. } | ApiCall::Increment { .. } => {
             return (Step::Read, Next::Send(Request::Read(Duration::ZERO)));
@@ -60,6 +61,7 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
                 Next::Send(Request::Write(command::grant(*lease, *ttl_s).into())),
             );
         }
+
         ApiCall::Watch { .. } | ApiCall::WatchProgress => unreachable!("watch calls use a stream"),
         ApiCall::PutFor { .. }
         | ApiCall::Count { .. }
@@ -75,6 +77,7 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
         | ApiCall::Transfer { .. }
         | ApiCall::Balances
         | ApiCall::ClearAccounts => unreachable!("only Redis keyspaces support these calls"),
+
         ApiCall::Put { key, value } => Ok(command::put_register(*key, *value, knows.value_bytes)),
         ApiCall::CompareAndSet { key, from, to } => {
             Ok(command::compare_and_set(*key, *from, *to, knows.value_bytes))
@@ -99,6 +102,7 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
             _ => Err("there is nothing to compact"),
         },
     };
+
     match command {
         Ok(command) => (Step::Write, Next::Send(Request::Write(command.into()))),
         Err(description) => (Step::Write, Next::End(End::failed(Why::Message(description)))),
@@ -213,6 +217,7 @@ impl Step {
         knows: &mut ClientMemory,
     ) -> Next {
         let held = matches!(outcome, Outcome::Txn(response) if response.succeeded);
+
         let end = match (&*self, call) {
             (Step::Grant, ApiCall::Lock { lock, lease, .. }) => {
                 *self = Step::Take;
@@ -232,6 +237,7 @@ impl Step {
                 return Next::Send(Request::Write(Command::LeaseRevoke { id }.into()));
             }
             (Step::GiveUp, _) => End::mismatch("the lock is taken"),
+
             (Step::Append(seen), ApiCall::Transact { reads, appends }) if held => {
                 End::done(mops(reads, appends, Some(seen)))
             }
@@ -239,6 +245,7 @@ impl Step {
             (Step::Append(_) | Step::Count(_), _) => {
                 End::failed(Why::Message("the data has changed since it was read"))
             }
+
             (_, ApiCall::Unlock { lock }) => {
                 knows.tokens.remove(lock);
                 if held { End::done(Value::Nil) } else { End::mismatch("the lock was lost") }

@@ -27,6 +27,7 @@ pub fn describe_call(call: &ApiCall) -> String {
         }
         ApiCall::Increment { counter } => format!("increment counter {counter}"),
         ApiCall::Delete { key, end } => format!("delete registers {key} to {end} (exclusive)"),
+
         ApiCall::Grant { lease, ttl_s } => {
             format!("grant lease {lease} for {ttl_s} s and attach a key")
         }
@@ -36,9 +37,11 @@ pub fn describe_call(call: &ApiCall) -> String {
             format!("acquire lock {lock} with lease {lease} of {ttl_s} s")
         }
         ApiCall::Unlock { lock } => format!("release lock {lock}"),
+
         ApiCall::Watch { back: 0 } => "watch all registers from now on".to_owned(),
         ApiCall::Watch { back } => format!("watch all registers from {back} revisions ago"),
         ApiCall::WatchProgress => "request the progress of its watch".to_owned(),
+
         ApiCall::PutFor { key, value, ttl_ms } => {
             format!("write {value} to register {key} with a time to live of {ttl_ms} ms")
         }
@@ -53,6 +56,7 @@ pub fn describe_call(call: &ApiCall) -> String {
                 "remove the first element of queue {queue}, timeout {wait_ms} ms, disconnect after {leave_ms} ms"
             )
         }
+
         ApiCall::Score { ranking, player, score } => {
             format!("set the score of player {player} to {score} in ranking {ranking}")
         }
@@ -68,11 +72,13 @@ pub fn describe_call(call: &ApiCall) -> String {
         ApiCall::Top { ranking, count } => {
             format!("list the best {count} players of ranking {ranking}")
         }
+
         ApiCall::Transfer { from, to, amount } => {
             format!("move {amount} from account {from} to {to}")
         }
         ApiCall::ClearAccounts => "set all accounts to 0".to_owned(),
         ApiCall::Balances => "read the balances of all accounts".to_owned(),
+
         ApiCall::AddMember { member } => format!("add node {member} as a member"),
         ApiCall::AddLearner { member } => format!("add node {member} as a learner"),
         ApiCall::Promote { member } => format!("promote node {member} to a voter"),

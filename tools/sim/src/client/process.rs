@@ -211,6 +211,7 @@ impl Process {
             let is_watch = matches!(turn.operations[operation].call, ApiCall::Watch { .. });
             self.end(&if is_watch { End::unknown(why) } else { End::failed(why) }, turn);
         }
+
         if self
             .running
             .as_ref()
@@ -227,6 +228,7 @@ impl Process {
         {
             self.leave(turn);
         }
+
         if let Some(watching) = &mut self.watching
             && watching.reopen_at.is_some_and(|at| at <= turn.now)
         {
@@ -238,6 +240,7 @@ impl Process {
             };
             turn.note(self.client, EventKind::Note { description });
         }
+
         while self.running.is_none()
             && let Some(next) = self.queue.front().copied()
             && begins_at(&turn.operations[next]) <= turn.now

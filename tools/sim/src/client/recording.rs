@@ -166,12 +166,14 @@ impl Recorder {
             | ApiCall::CompareAndSet { key, .. } => Some(key),
             _ => None,
         });
+
         let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
         let reads_may_lag = scenario.may_have_level(keyspace, Declared::Sequential);
         // No conversion waits for a removed node, and a position in the new logs means nothing to
         // it.
         let may_keep_old_data =
             scenario.members_change() && scenario.conversions(keyspace).next().is_some();
+
         Recorder {
             keyspace,
             merged: MergedRegisters::new(scenario, keyspace),
@@ -242,10 +244,12 @@ impl Recorder {
         if !self.keyspace.has_leader() {
             return self.merged.iter_mut().for_each(|merged| merged.invoke(client, node, call));
         }
+
         self.expire(now);
         self.note_written(now, call);
         self.next += 1;
         let at = Stamp::At(self.next);
+
         let node: Option<Arc<str>> = Some(node.to_string().into());
         let process = client.to_string();
         let (kind, f, key, input) = match call {
@@ -300,6 +304,7 @@ impl Recorder {
             ApiCall::Unlock { lock } => (HistoryKind::Locks, "release", *lock, Value::Nil),
             _ => return,
         };
+
         let called = Invoke { node, key: number(key), input, ..called(&process, f, at) };
         match kind {
             HistoryKind::Registers => self.registers.call(called, position),
@@ -321,9 +326,11 @@ impl Recorder {
         if !self.keyspace.has_leader() {
             return self.merged.iter_mut().for_each(|merged| merged.ended(client, end));
         }
+
         self.expire(now);
         self.next += 1;
         let (outcome, output) = end.recorded.clone();
+
         if let (ApiCall::GetLocal { key } | ApiCall::GetRecent { key, .. }, Outcome::Ok) =
             (call, outcome)
         {
@@ -337,10 +344,12 @@ impl Recorder {
             }
             return;
         }
+
         if let ApiCall::Lock { .. } = call {
             self.held(client, outcome, &output);
         }
         self.has_left_queue |= matches!((call, outcome), (ApiCall::AwaitPop { .. }, Outcome::Info));
+
         let ret = Return { outcome, output, at: Stamp::At(self.next), line: 0, time: None };
         let process = client.to_string();
         let builder = match call {
@@ -450,6 +459,7 @@ impl Recorder {
             called_at,
             returned,
         }));
+
         self.expire_locks();
         let sound = "clients make one call at a time, so operations of a session do not overlap";
         let (registers, session_registers) =
@@ -460,6 +470,7 @@ impl Recorder {
             std::mem::replace(&mut self.rankings, Objects::new(false)).finish();
         let local = self.local_reads(&registers);
         let finished = |builder: Builder| Some(builder.finish().expect(sound));
+
         let histories = [
             (Guarantee::Registers, Some(registers)),
             (Guarantee::LocalReads, finished(local)),
@@ -477,6 +488,7 @@ impl Recorder {
             .into_iter()
             .filter_map(|(guarantee, history)| Some((guarantee, history?)))
             .collect();
+
         histories.retain(|(guarantee, history)| {
             let has_order = !self.has_left_queue && in_doubt(history) <= QUEUE_DOUBTS_MAX;
             let is_judged =

@@ -247,6 +247,7 @@ fn reads(call: &ApiCall) -> Option<Vec<Command>> {
 pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
     let one = |command| (Step::Only, send(RedisRequest::Commands(vec![command])));
     let filled = |value: u64| command::filled(value, knows.value_bytes);
+
     if let Some(commands) = limited(call).filter(|_| knows.keyspace.has_leader()) {
         return together(commands);
     }
@@ -254,6 +255,7 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
     {
         return (Step::Only, Next::Send(Request::Redis(RedisWork::ReadBackup(reads))));
     }
+
     match call {
         ApiCall::Get { key } | ApiCall::GetRecent { key, .. } => {
             one(parse(&["GET", &register(*key)]))
@@ -279,6 +281,7 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
             one(parse(&["SET", &register(*key), &filled(*to), "NX"]))
         }
         ApiCall::CompareAndSet { key, .. } => watch(0, register(*key)),
+
         ApiCall::Transfer { from, to, amount } if amount.is_multiple_of(2) => {
             one(transfer(*from, *to, *amount, knows))
         }
@@ -291,6 +294,7 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
                 ["DEL"].into_iter().chain(keys.iter().map(String::as_str)).collect();
             one(parse(&all))
         }
+
         ApiCall::Transact { reads, appends } => lists::begin(reads, appends),
         // With a leader, a script increments the other counter.
         ApiCall::Increment { counter } if counter % 2 == 1 && knows.keyspace.has_leader() => {
@@ -301,6 +305,7 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
         ApiCall::PipelineIncrements { counter, times } => {
             (Step::Only, send(increments(*counter, *times, knows.keyspace)))
         }
+
         ApiCall::Push { queue: STREAMED, .. }
         | ApiCall::Pop { queue: STREAMED }
         | ApiCall::AwaitPop { queue: STREAMED, .. } => together(streamed(call)),
@@ -417,10 +422,12 @@ impl Step {
             (_, _, Response::Replies(replies)) if replies.contains(&SESSION_LOST) => {
                 Next::End(End::unknown(Why::SessionLost))
             }
+
             (Step::Lists(watching), _, body) => watching.on_response(call, body),
             (Step::Strict, _, Response::Replies(replies)) => {
                 Next::End(lists::end_strict(call, &replies))
             }
+
             (Step::Watch, ApiCall::CompareAndSet { key, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
                 let get = parse(&["GET", &register(*key)]);
@@ -440,6 +447,7 @@ impl Step {
                     parse(&["SET", &register(*key), &command::filled(*to, knows.value_bytes)]);
                 exec(watched, vec![set])
             }
+
             (Step::Watch, ApiCall::Transfer { from, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
                 send(RedisRequest::Commands(vec![in_bank(&["GET", &account(*from)])]))
@@ -458,6 +466,7 @@ impl Step {
                 *self = Step::Write;
                 exec(watched, moves(*from, *to, *amount, knows))
             }
+
             (Step::Merges, _, Response::Replies(replies)) => Next::End(end_merges(call, &replies)),
             (Step::Pipeline(expected), _, Response::Replies(replies)) => {
                 let (first, last) = replies.split_at(expected.len());
@@ -549,6 +558,7 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
         }
         // The consumer group may already exist.
         (ApiCall::Push { queue: STREAMED, .. }, [_, Reply::Bulk(_)]) => End::done(Value::Nil),
+
         (ApiCall::Increment { .. }, [reply]) => End::done(Value::Int(count(reply))),
         (ApiCall::PipelineIncrements { .. }, [Reply::Array(all)]) => end(call, all),
         (ApiCall::PipelineIncrements { times, .. }, all) => {
@@ -559,6 +569,7 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
             assert!(follow && all.len() as u64 == *times, "a pipeline got the replies {all:?}");
             End::done(Value::Int(all.last().map_or(0, count)))
         }
+
         (
             ApiCall::Score { .. }
             | ApiCall::IncrementScore { .. }

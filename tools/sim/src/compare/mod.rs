@@ -118,12 +118,14 @@ fn scenario(protocol: Protocol, nodes: u64, timing: Timing, timing_seed: u64) ->
         disk: DiskSettings { sync_max_us: 0, ..DiskSettings::default() },
         ..Settings::plain(nodes)
     };
+
     let operations = vec![Operation {
         at_us: 1_000 * timing.start_ms,
         client: 1,
         node: 1,
         call: ApiCall::Put { key: 1, value: 1 },
     }];
+
     Scenario {
         format: FORMAT,
         note: String::new(),

@@ -110,6 +110,7 @@ fn alteration(
     if changes_durability && rng.chance(1, 2) {
         return Alteration { durability, ..Alteration::default() };
     }
+
     // Only one level of each kind can have shards.
     let Some(settings) =
         scenario.leaderless.iter().find(|settings| settings.keyspace() == keyspace)
@@ -126,6 +127,7 @@ fn alteration(
             ..Alteration::default()
         };
     };
+
     let level = if settings.replicas.is_some() || rng.chance(1, 2) {
         Level::Eventual
     } else {

@@ -59,6 +59,7 @@ pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
 
 pub(super) fn add(seed: u64, scenario: &mut Scenario) {
     let rng = &mut Rng::new(Rng::new(seed ^ OWN).next_u64());
+
     // After a purge, an undeletion would bring back the data from before a conversion.
     scenario.catalog.retain(|planned| planned.change != ChangeKind::Purge);
     for planned in &mut scenario.catalog {
@@ -68,6 +69,7 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
     }
     // A conversion closes the connections of such clients.
     scenario.redis.iter_mut().for_each(|redis| redis.tracking = false);
+
     let redis = scenario.redis.iter().map(|_| Keyspace::Redis);
     let keyspaces: Vec<Keyspace> =
         redis.chain(scenario.leaderless.iter().map(LeaderlessSettings::keyspace)).collect();
@@ -76,6 +78,7 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
     for keyspace in keyspaces {
         for at_us in times(rng, scenario) {
             gather_calls(rng, at_us, keyspace, scenario);
+            // A copy does not use this layout. Recorded seeds depend on the draw nevertheless.
             let layout = layout(rng, keyspace == Keyspace::Redis);
             let change = match rng.chance(1, COPY_ONE_OF) {
                 true => ChangeKind::Copy(self::layout(rng, loses_nodes)),
@@ -84,6 +87,7 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
             request(rng, at_us, keyspace, change, scenario);
         }
     }
+
     // While disks heal, the further hosts stand for machines that rejoin.
     if scenario.new_members > 0 && !scenario.settings.healing && rng.chance(1, 2) {
         let change =
@@ -91,6 +95,7 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
         let at_us = times(rng, scenario)[0];
         request(rng, at_us, Keyspace::Default, change, scenario);
     }
+
     if rng.chance(1, ALSO_ONE_OF) {
         scenario.settings.size_factor = one(rng, &SIZE_FACTORS);
     }
@@ -100,6 +105,7 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
         scenario.settings.failure_detector = true;
         scenario.settings.detours = true;
     }
+
     if scenario.redis.is_none() || rng.chance(1, UNDO_ONE_OF) {
         let keyspace = if scenario.redis.is_some() { Keyspace::Redis } else { Keyspace::Default };
         for at_us in times(rng, scenario) {
@@ -107,6 +113,7 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
             request(rng, at_us, keyspace, change, scenario);
         }
     }
+
     super::catalog::limit_faults(scenario);
     scenario.catalog.sort_by_key(|change| change.at_us);
     scenario.operations.sort_by_key(|operation| operation.at_us);

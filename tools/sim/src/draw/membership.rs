@@ -147,15 +147,18 @@ pub fn without_votes(
     mut operations: Vec<Operation>,
 ) -> Vec<Operation> {
     let rng = &mut Rng::new(Rng::new(seed ^ OWN).next_u64());
+    // This is drawn even if `request` decides, so that the later draws stay the same.
     let drawn = rng.chance(1, LEARNERS_ONE_OF);
     if !request.unwrap_or(drawn) {
         return operations;
     }
+
     for host in nodes + 1..=nodes + new_members {
         let own = &mut rng.fork();
         if !own.chance(LEARNERS_OF_TEN, 10) {
             continue;
         }
+
         let mut added_us = None;
         for operation in &mut operations {
             if operation.call == (ApiCall::AddMember { member: host }) {
@@ -164,6 +167,7 @@ pub fn without_votes(
             }
         }
         let Some(added_us) = added_us else { continue };
+
         let (call, at_us) = if own.chance(PROMOTED_OF_TEN, 10) {
             (ApiCall::Promote { member: host }, added_us + banded(own, &PROMOTED_AFTER_US))
         } else {
@@ -180,6 +184,7 @@ pub fn without_votes(
         };
         add_calls(own, nodes, faulty_us, at_us, OPERATOR, &call, &mut operations);
     }
+
     operations.sort_by_key(|operation| operation.at_us);
     operations
 }

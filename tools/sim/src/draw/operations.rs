@@ -249,6 +249,7 @@ impl Script {
     fn take(&mut self, rng: &mut Rng, at_us: u64, step: Step) {
         let client = rng.between(1, self.clients);
         let key = weighted(rng, &ZIPF[..self.registers as usize]);
+
         let call = match step {
             Step::LeaseSession => return self.lease_session(rng, at_us, client),
             Step::LockSession => return self.lock_session(rng, at_us, client),
@@ -273,6 +274,7 @@ impl Script {
                 ApiCall::Watch { back: banded(rng, &WATCH_BACK) }
             }
             Step::Compact => ApiCall::Compact { keep: banded(rng, &COMPACT_KEEP) },
+
             Step::PutFor => ApiCall::PutFor {
                 key,
                 value: self.value_for(key),
@@ -290,6 +292,7 @@ impl Script {
                 wait_ms: banded(rng, &WAIT_MS),
                 leave_ms: banded(rng, &LEAVE_MS),
             },
+
             Step::Score => {
                 let (ranking, player) = one_of_rankings(rng);
                 ApiCall::Score { ranking, player, score: rng.between(1, SCORES) }
@@ -309,6 +312,7 @@ impl Script {
             Step::Top => {
                 ApiCall::Top { ranking: rng.between(1, RANKINGS), count: rng.between(1, PLAYERS) }
             }
+
             Step::Transfer => {
                 let from = rng.between(1, ACCOUNTS);
                 let to = 1 + (from - 1 + rng.between(1, ACCOUNTS - 1)) % ACCOUNTS;
@@ -317,6 +321,7 @@ impl Script {
             Step::Balances => ApiCall::Balances,
             Step::ClearAccounts => ApiCall::ClearAccounts,
         };
+
         self.calls.push((at_us, client, call));
     }
 

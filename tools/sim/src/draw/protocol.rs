@@ -30,8 +30,10 @@ pub fn draw(seed: u64, protocol: Protocol, options: &DrawOptions) -> Scenario {
     let faulty_ms = banded(&mut rng, &FAULTY_MS);
     let calls = banded(&mut rng, &CALLS);
     let is_pbft = protocol == Protocol::Pbft;
+    // This is drawn even if the options set it, so that the later draws stay the same.
     let nodes = weighted(&mut rng, if is_pbft { &PBFT_NODES[..] } else { &NODES });
     let nodes = options.nodes.unwrap_or(nodes);
+
     let mut faults = options.faults.clone();
     // For PBFT, a damaged disk is one more Byzantine fault.
     faults.retain(|class| !(class.needs_product() || is_pbft && class.harms_disks()));
@@ -48,9 +50,11 @@ pub fn draw(seed: u64, protocol: Protocol, options: &DrawOptions) -> Scenario {
         ..options.clone()
     };
     let mut scenario = draw_product(seed, &product);
+
     let step = scenario.operations.len().div_ceil(calls as usize).max(1);
     scenario.operations =
         scenario.operations.into_iter().step_by(step).map(without_local_reads).collect();
+
     // Everything else configures the product.
     let settings = scenario.settings;
     scenario.settings = Settings {
@@ -64,6 +68,7 @@ pub fn draw(seed: u64, protocol: Protocol, options: &DrawOptions) -> Scenario {
         ..Settings::default()
     };
     scenario.protocol = Some(protocol);
+
     if rng.chance(1, STORM_ONE_OF) {
         add_storm(&mut rng, options, &mut scenario);
     }

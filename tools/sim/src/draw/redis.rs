@@ -139,6 +139,7 @@ pub fn draw(
 ) -> Option<RedisSettings> {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
     let level = weighted(&mut rng, &LEVELS);
+
     let band = weighted(&mut rng, &SKEW_MS);
     let skew = |rng: &mut Rng| {
         let size = banded(rng, &[(1, band)]);
@@ -146,15 +147,18 @@ pub fn draw(
     };
     let skews_ms: Vec<i64> = (0..nodes).map(|_| skew(&mut rng)).collect();
     let skews_ms = if skews_ms.iter().all(|skew_ms| *skew_ms == 0) { Vec::new() } else { skews_ms };
+
     let is_served = rng.chance(1, SERVED_ONE_IN);
     let durability =
         if rng.chance(1, FROM_MEMORY_ONE_IN) { Durability::Memory } else { Durability::Disk };
     let staleness_ms = u32::try_from(banded(&mut rng, &STALENESS_MS)).ok();
     let is_bounded = rng.chance(1, BOUNDED_ONE_IN) && level == Level::Sequential;
     let max_staleness_ms = staleness_ms.filter(|_| is_bounded);
+
     let mut cache = Rng::new(Rng::new(seed ^ CACHE).next_u64());
     let is_cache = cache.chance(1, CACHE_ONE_OF);
     let maxmemory = u32::try_from(within(&mut cache, MAX_MEMORY)).ok().filter(|_| is_cache);
+
     let mut fan_out = Rng::new(Rng::new(seed ^ FAN_OUT).next_u64());
     let is_sharded =
         sharded.unwrap_or(fan_out.chance(1, SHARDED_ONE_OF)) && level == Level::Linearizable;
@@ -163,6 +167,7 @@ pub fn draw(
     let replicas = is_placed.then_some(3);
     // The limit is split among the shards.
     let maxmemory = maxmemory.map(|bytes| bytes * u32::from(shards.unwrap_or(1)));
+
     let leader_region = None;
     let tracking = Rng::new(Rng::new(seed ^ TRACKING).next_u64()).chance(1, TRACKED_ONE_OF);
     let settings = RedisSettings {

@@ -39,6 +39,7 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
     else {
         return;
     };
+
     let rng = &mut Rng::new(seed ^ OWN);
     let faulty_us = 1_000 * *faulty_ms;
     let is_altered = rng.chance(1, ALTERED_ONE_OF);
@@ -49,6 +50,7 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
         redis.shards = redis.shards.filter(|count| *count > 1);
         redis.replicas = None;
     }
+
     let count = within(rng, SPLITS) + u64::from(is_altered);
     let time = |_| match faults.get(rng.below(2 * faults.len() as u64 + 1) as usize) {
         Some(fault) => fault.at_us.saturating_sub(banded(rng, &LEAD_US)),
@@ -56,6 +58,7 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
     };
     let mut times: Vec<u64> = (0..count).map(time).collect();
     times.sort_unstable();
+
     for (position, &at_us) in times.iter().enumerate() {
         let gathered_us = (times.get(position + 1).unwrap_or(&faulty_us) - at_us).min(GATHERED_US);
         let dense_us = banded(rng, &DENSE_US).min(gathered_us);
@@ -64,6 +67,7 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
         {
             call.at_us = at_us + (call.at_us - at_us) * dense_us / gathered_us;
         }
+
         let change = match position {
             0 if is_altered => {
                 ChangeKind::Alter(Alteration { replicas: Some(3), ..Alteration::default() })
@@ -77,5 +81,6 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
             change,
         });
     }
+
     catalog.sort_by_key(|change| change.at_us);
 }

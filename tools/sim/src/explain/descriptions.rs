@@ -26,6 +26,7 @@ pub fn describe_fault(kind: &FaultKind) -> String {
              {}",
             micros(*slow_us)
         ),
+
         FaultKind::Crash { target, after_effects, power } => {
             let what = if *power { "the power" } else { "the process" };
             let verb = if *power { "fails" } else { "is killed" };
@@ -35,6 +36,7 @@ pub fn describe_fault(kind: &FaultKind) -> String {
         FaultKind::SlowDisk { target, extra_us } => {
             format!("every sync of {} takes {} longer", whom(*target), micros(*extra_us))
         }
+
         FaultKind::ClockJump { target, by_ms } => {
             let way = if *by_ms < 0 { "back" } else { "forward" };
             format!("the clock of {} jumps {way} by {} ms", whom(*target), by_ms.unsigned_abs())
@@ -53,7 +55,9 @@ pub fn describe_fault(kind: &FaultKind) -> String {
                 whom(*target)
             )
         }
+
         FaultKind::Transfer { to } => format!("an operator transfers the leadership to node {to}"),
+
         FaultKind::FailSync { target } => {
             format!("the next sync of the log of {} fails", whom(*target))
         }

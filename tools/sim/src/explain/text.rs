@@ -107,6 +107,7 @@ fn events(out: &mut String, story: &Explanation<'_>) {
     if picked.is_empty() {
         return field(out, "events", "none were kept");
     }
+
     let shown = picked.len();
     field(
         out,
@@ -116,6 +117,7 @@ fn events(out: &mut String, story: &Explanation<'_>) {
             story.events.len()
         ),
     );
+
     let width = picked.iter().map(|at| before[*at].actor.to_string().len()).max().unwrap_or(0);
     let mut next = 0;
     for at in picked {
@@ -128,6 +130,7 @@ fn events(out: &mut String, story: &Explanation<'_>) {
         let actor = event.actor.to_string();
         line(out, &format!("{skipped:>8} {time:>13}  {actor:<width$}  {description}"));
     }
+
     if let Some(violation) = story.violation {
         let skipped = if end > next { format!("+{}", end - next) } else { String::new() };
         let time = violation.at.to_string();
@@ -148,6 +151,7 @@ fn describe_event(
     if let Some(text) = protocol.and_then(|protocol| protocol::event(protocol, &event.what)) {
         return text;
     }
+
     let contents = |message: &u64| match sent.get(message).map(|at| &events[*at]) {
         Some(Event {
             actor, what: EventKind::Sent { to, kind, term, description, .. }, ..
@@ -158,6 +162,7 @@ fn describe_event(
         }
         _ => (String::new(), String::new()),
     };
+
     match &event.what {
         EventKind::Sent { message, to, kind, term, description } => {
             format!("sends #{message} to node {to}: {kind} in term {term} {description}")

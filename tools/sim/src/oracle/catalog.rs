@@ -88,6 +88,7 @@ impl CatalogOracle {
         let declarations =
             Declarations::of_catalog(&list.catalog).map_err(|error| error.to_string())?;
         let version = list.catalog.version;
+
         let mut created = Vec::new();
         for keyspace in declarations.hosted() {
             let Keyspace { id, name, .. } = keyspace;
@@ -104,6 +105,7 @@ impl CatalogOracle {
                 ));
             }
         }
+
         self.note_published(&declarations);
         for (id, known) in &mut self.keyspaces {
             let hosted = declarations.hosted().find(|keyspace| keyspace.id == *id);
@@ -114,6 +116,7 @@ impl CatalogOracle {
                     "Version {version} of the catalog purges keyspace {id}, which serves clients."
                 ));
             }
+
             let newest = hosted.unwrap_or(known.declared.newest()).clone();
             known.declared.update(newest, is_complete, list.removed.keys().copied().collect());
             known.is_serving = state == Some(KeyspaceState::Serving);
@@ -123,6 +126,7 @@ impl CatalogOracle {
                 !known.is_serving && !known.is_replaced && (known.is_closed || is_complete);
             known.purged_in = known.purged_in.or(hosted.is_none().then_some(version));
         }
+
         self.first_version.get_or_insert(version);
         for member in list.present.keys() {
             self.joined_in.entry(*member).or_insert(version);

@@ -190,6 +190,7 @@ impl Disks {
         {
             disk.acknowledged = raft.term_at(matched).map(|term| (matched, term));
         }
+
         let HardState { term, vote } = disk.hard_state;
         if term > message.term {
             // Votes and acknowledgments from earlier terms were durable before this term began.
@@ -203,6 +204,7 @@ impl Disks {
             // them when the old message leaves.
             return Ok(());
         }
+
         let description = match message.body {
             Body::VoteReply { granted: true, .. } if term < message.term || vote != Some(to) => {
                 format!(
@@ -338,10 +340,12 @@ impl Disk {
                 "with the vote {is:?} in term {term}, but had synced the vote {was:?}"
             ));
         }
+
         let start = raft.first_index().previous();
         if stored < start && !(self.harmed && raft.has_lost_state()) {
             return Err(format!("with tables at {stored}, but its log begins after {start}"));
         }
+
         if !keeps_entries {
             let is_lost = |(index, term): &(LogIndex, Term)| {
                 self.terms.at(*index) == Some(*term)
@@ -354,6 +358,7 @@ impl Disk {
                 ))
             });
         }
+
         let certain_below = self.truncations.iter().min().copied().unwrap_or(LogIndex(u64::MAX));
         let synced = self.terms.iter().take_while(|(index, _)| *index < certain_below);
         for (index, term) in synced.filter(|(index, _)| *index > start) {

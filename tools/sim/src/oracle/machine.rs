@@ -166,6 +166,7 @@ impl Machines {
             );
             return broken(Invariant::StateMachineSafety, description);
         }
+
         let envelope = match payload {
             // Redis data has its own check: see `redis_data`.
             Payload::Command(bytes) if RedisEntry::is_one(bytes) => None,
@@ -180,6 +181,7 @@ impl Machines {
             },
             Payload::NoOp | Payload::Configuration(_) | Payload::Damaged => None,
         };
+
         let failed = |error: quorate_table::TableError| {
             let description =
                 format!("The oracle's own state machine cannot apply entry {index}: {error}.");
@@ -193,14 +195,17 @@ impl Machines {
             Ok(committed) => committed,
             Err(error) => return failed(error),
         };
+
         if let Some(Envelope { command: Command::Merge { job, .. }, .. }) = &envelope {
             super::undos::check_entry(*job, &self.view, &committed.events, &committed.view)?;
         }
+
         self.view = committed.view;
         self.events.extend(committed.events);
         if self.compactions.last() != Some(&self.view.compacted()) {
             self.compactions.push(self.view.compacted());
         }
+
         self.placed.push(AppliedEntry {
             entry: entry.clone(),
             by: node,

@@ -55,6 +55,7 @@ impl Numbered {
         placed: &AppliedEntry,
     ) -> Check<Executed<'a>> {
         let Some(write) = envelope.session else { return Ok(Executed::Command(&envelope.command)) };
+
         let number = (write.session, write.sequence);
         let outcome = match &placed.outcome {
             Ok(outcome) => outcome,
@@ -67,11 +68,13 @@ impl Numbered {
                 return broken(Invariant::ExactlyOnce, description);
             }
         };
+
         let Some(first) = self.done.get(&number) else {
             let done = Done { index, outcome: outcome.clone(), revision: placed.revision };
             self.done.insert(number, done);
             return Ok(Executed::Command(&envelope.command));
         };
+
         if before != after {
             let description = format!(
                 "{} was applied twice: at log index {} and at log index {index}.",
@@ -80,6 +83,7 @@ impl Numbered {
             );
             return broken(Invariant::ExactlyOnce, description);
         }
+
         let was = (&first.outcome, first.revision);
         if *outcome != Outcome::DoneBefore && (outcome, placed.revision) != was {
             let description = format!(

@@ -254,12 +254,14 @@ impl RedisData {
         if entry.index != self.newest().next() {
             return Ok(false);
         }
+
         let prepared_transactions =
             |dataset: &Dataset| dataset.prepared_transactions().collect::<Vec<_>>();
         let prepared = prepared_transactions(&self.dataset);
         let decisions = self.dataset.decisions().count();
         let previous = self.states.last().map(|state| Rc::clone(&state.dataset));
         let mut before = previous.unwrap_or_else(|| Rc::new(self.dataset.clone()));
+
         let mut around_split = Vec::new();
         let mut applied = Vec::new();
         if let Payload::Command(command) = &entry.payload
@@ -273,6 +275,7 @@ impl RedisData {
                 );
                 return Err(Broken { invariant: Invariant::StateMachineSafety, description });
             };
+
             let follows =
                 sequence.epoch == self.last.epoch && sequence.number == self.last.number + 1;
             if follows || sequence.epoch > self.last.epoch && sequence.number == 1 {
@@ -294,6 +297,7 @@ impl RedisData {
                     let whole = std::mem::replace(&mut before, Rc::new(self.dataset.clone()));
                     around_split = vec![whole, Rc::clone(&before)];
                 }
+
                 for effect in &effects {
                     self.check_range(entry.index, effect)?;
                     if self.declared.newest().is_loading {
@@ -306,9 +310,11 @@ impl RedisData {
                 applied = effects;
             }
         }
+
         if let Payload::Configuration(members) = &entry.payload {
             self.members = members.clone();
         }
+
         let dataset =
             if applied.is_empty() { Rc::clone(&before) } else { Rc::new(self.dataset.clone()) };
         let hash = self.dataset.state_hash();
@@ -321,6 +327,7 @@ impl RedisData {
             hash,
             term: entry.term,
         });
+
         let has_step = prepared_transactions(&self.dataset) != prepared
             || self.dataset.decisions().count() > decisions;
         Ok(has_step || self.half.is_some() || entry.payload == Payload::NoOp)
@@ -342,9 +349,11 @@ impl RedisData {
             }
             _ => return Ok(()),
         };
+
         if !UNIQUE.iter().any(|start| key.starts_with(start)) {
             return Ok(());
         }
+
         // Clients append at the other end. This returns an element whose client has disconnected.
         let is_at_front = matches!(change, Change::Push { end: End::Left, .. });
         // All last requests of a run append the same value.
@@ -357,6 +366,7 @@ impl RedisData {
                 );
                 return broken(Invariant::ExactlyOnce, description);
             }
+
             match self.written.entry(written) {
                 Entry::Vacant(place) => _ = place.insert(index),
                 // The response still contains the log index of the first write.
@@ -526,12 +536,14 @@ impl RedisData {
         let floor = self.floor(&open);
         let body = open.body;
         let seen = response.seen;
+
         if seen > self.newest() {
             let description = format!(
                 "The response to request {request} refers to log index {seen}, which no node has applied."
             );
             return broken(Invariant::TrueResponses, description);
         }
+
         if let ShardResponse::Refused(refusal) = &response.body {
             self.undo(&body, refusal)?;
             if let quorate_redis_data::Refusal::Moved { .. } = refusal {
@@ -539,6 +551,7 @@ impl RedisData {
             }
             return Ok(());
         }
+
         let replies = match (&response.body, &body) {
             (ShardResponse::Committed(shards), _) if taken_from(&body).is_some() => {
                 &shards[shards.len() - 1]
@@ -552,9 +565,11 @@ impl RedisData {
             (ShardResponse::Replies(replies), _) => replies,
             _ => return Ok(()),
         };
+
         if body.is_read() {
             return self.check_read(request, &body, floor, replies, seen);
         }
+
         if let Some(queue) = taken_from(&body) {
             let element = match &replies[..] {
                 [Reply::Bulk(element)] => element.clone(),
@@ -576,6 +591,7 @@ impl RedisData {
             };
             return self.queues.on_response(request, queue, &element, floor, seen);
         }
+
         if matches!(replies[..], [Reply::Null | Reply::NullArray]) {
             return self.undo(&body, replies);
         }

@@ -108,6 +108,7 @@ impl Requests {
     ) -> Check {
         let index = response.index;
         let wrong = |description: String| broken(Invariant::TrueResponses, description);
+
         let Some(open) = self.open.get_mut(&request) else {
             return wrong(format!(
                 "Node {node} responds to request {request}, which no client sent."
@@ -124,12 +125,14 @@ impl Requests {
                 "Request {request} succeeds after its client got the response {failure:?}."
             ));
         }
+
         let at = self.placed.get(&request);
         let Some(placed) = placed.filter(|_| at == Some(&index)) else {
             return wrong(format!(
                 "The response to request {request} contains log index {index}, but the entry is at {at:?}."
             ));
         };
+
         let newest = (response.term, response.revision);
         let was = (placed.entry().term, placed.revision);
         if newest != was {
@@ -144,6 +147,7 @@ impl Requests {
                 response.outcome, placed.outcome
             ));
         }
+
         if open.end.is_none() {
             open.end = Some(End::Responded);
             self.known = self.known.max(index);

@@ -103,6 +103,7 @@ impl Core for RaftCore {
         let Message::Peer(raft::Message { term, body }) = message else {
             return summary.named("Persisted");
         };
+
         let summary = summary.named(descriptions::raft_kind(body)).number("term", term);
         match body {
             Body::PreVote { last_index, last_term } | Body::Vote { last_index, last_term, .. } => {

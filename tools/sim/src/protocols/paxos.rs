@@ -262,6 +262,7 @@ impl Paxos {
                     self.propose(Some(command), out);
                 }
             }
+
             Message::Prepare { ballot, first } => self.on_prepare(from, ballot, first, out),
             Message::Promise { ballot, reports } => self.on_promise(from, ballot, reports, out),
             Message::Accept { ballot, slot, value, chosen } => {
@@ -278,6 +279,7 @@ impl Paxos {
                 self.highest = self.highest.max(promised.counter);
                 self.give_up_below(promised);
             }
+
             Message::Alive { ballot, chosen } => {
                 if self.follows(from, ballot, out) {
                     self.learn_up_to(ballot, chosen);

@@ -165,11 +165,13 @@ impl Core for Vr {
             acknowledged: BTreeMap::new(),
             responses: BTreeMap::new(),
         };
+
         if is_restart && config.has(Bug::RecoverWithoutDisk) {
             vr.status = Status::Recovering;
             vr.deadline = now;
             return vr;
         }
+
         for record in records {
             vr.view = record.view;
             vr.last_normal = record.last_normal;
@@ -177,6 +179,7 @@ impl Core for Vr {
             vr.log.extend(record.commands);
         }
         reach!("vr: a member restarted during a view change", if vr.view > vr.last_normal);
+
         // A primary may have lost operations that it has already sent. So it never leads the same
         // view again.
         if vr.primary() == config.id {
@@ -247,6 +250,7 @@ impl Core for Vr {
                 .list("log", log, |list, command| list.value(*command))
                 .number("commit-number", commit)
         };
+
         match message {
             Message::Request { command } => summary.named("Request").value(*command),
             Message::Prepare { view, number, command, commit } => {
@@ -260,6 +264,7 @@ impl Core for Vr {
             Message::Commit { view, commit } => {
                 summary.named("Commit").number("view", view).number("commit-number", commit)
             }
+
             Message::StartViewChange { view } => {
                 summary.named("StartViewChange").number("view", view)
             }
@@ -270,6 +275,7 @@ impl Core for Vr {
             Message::StartView { view, log, commit } => {
                 with_log(summary.named("StartView").number("view", view), log, commit)
             }
+
             Message::GetState { number } => {
                 summary.named("GetState").number("after op-number", number)
             }
@@ -277,6 +283,7 @@ impl Core for Vr {
                 let state = summary.named("NewState").number("view", view);
                 with_log(state.number("after op-number", after), log, commit)
             }
+
             Message::Recovery { nonce } => summary.named("Recovery").number("nonce", nonce),
             Message::RecoveryResponse { view, nonce, state } => {
                 let response =
@@ -326,6 +333,7 @@ impl Vr {
                     }
                 }
             }
+
             Message::StartViewChange { view } => self.on_start_view_change(from, view, out),
             Message::DoViewChange { view, last_normal, log, commit } => {
                 self.on_do_view_change(from, view, Vote { last_normal, log, commit }, out);
@@ -338,6 +346,7 @@ impl Vr {
                     self.commit_up_to(commit, out);
                 }
             }
+
             Message::GetState { number } => {
                 if self.status == Status::Normal && number <= self.end() {
                     let view = self.view;
@@ -356,6 +365,7 @@ impl Vr {
                     self.commit_up_to(commit, out);
                 }
             }
+
             Message::Recovery { nonce } => {
                 if self.status == Status::Normal {
                     let state = self.is_leader().then(|| (self.log.clone(), self.commit));

@@ -69,6 +69,7 @@ impl Settings {
     pub(super) fn validate(&self, nodes: u64) -> Result<(), Flaw> {
         let config = self.raft_config(NodeId(1)).validate();
         config.map_err(|wrong| field("settings", Mistake::Config(wrong)))?;
+
         let network = &self.network;
         for (name, per_mille) in [
             ("tail_per_mille", network.tail_per_mille),
@@ -77,6 +78,7 @@ impl Settings {
         ] {
             within(name, per_mille, 0, PER_MILLE)?;
         }
+
         let disk = &self.disk;
         for (name, number) in [
             ("segment_kib", disk.segment_kib),
@@ -88,9 +90,11 @@ impl Settings {
         ] {
             within(name, number, 1, i64::MAX.cast_unsigned())?;
         }
+
         self.lost_nodes.iter().try_for_each(|id| within("lost_nodes", *id, 1, nodes))?;
         within("value_bytes", self.value_bytes, 0, MAX_VALUE_BYTES)?;
         within("first_index", self.first_index, 0, MAX_FIRST_INDEX)?;
+
         if !network.regions.is_empty() {
             one_for_each("regions", network.regions.len(), nodes)?;
         }
@@ -100,6 +104,7 @@ impl Settings {
         self.workers.iter().try_for_each(|count| {
             within("workers", *count, 1, quorate_node::WorkerId::COUNT_MAX as u64)
         })?;
+
         one_for_each("clocks", self.clocks.len(), nodes)?;
         for clock in &self.clocks {
             let drift_ppm = clock.drift_ppm.unsigned_abs();

@@ -86,6 +86,7 @@ impl Scenario {
         let mut put = |name: &str, value: String| {
             writeln!(text, "{name} = {value}").expect("a string takes everything");
         };
+
         put("format", inline(&self.format));
         if !self.note.is_empty() {
             put("note", inline(&self.note));
@@ -102,6 +103,7 @@ impl Scenario {
         if !self.liars.is_empty() {
             put("liars", inline(&self.liars));
         }
+
         for (name, number) in [
             ("nodes", self.nodes),
             ("new_members", self.new_members),
@@ -115,6 +117,7 @@ impl Scenario {
             put(name, inline(&number));
         }
         put("core", inline(&self.core));
+
         if !self.numbered.is_empty() {
             put("numbered", inline(&self.numbered));
         }
@@ -127,6 +130,7 @@ impl Scenario {
         if !self.leaderless.is_empty() {
             put("leaderless", list(&self.leaderless));
         }
+
         if !self.catalog.is_empty() {
             put("catalog", list(&self.catalog));
         }

@@ -20,8 +20,11 @@ impl Scenario {
                 Err(field("liars", Mistake::OnlyPbft))
             };
         };
+
+        // To tolerate f faults, PBFT needs 3f + 1 nodes, and the other protocols need 2f + 1.
         let least = if protocol == Protocol::Pbft { 4 } else { 3 };
         within("nodes", self.nodes, least, MAX_NODES)?;
+
         if !self.liars.is_empty() && protocol != Protocol::Pbft {
             return Err(field("liars", Mistake::OnlyPbft));
         }
@@ -31,6 +34,7 @@ impl Scenario {
                 return Err(field("core", Mistake::Lies(*liar)));
             }
         }
+
         let has_others = self.new_members > 0
             || self.redis.is_some()
             || !self.leaderless.is_empty()
@@ -38,12 +42,14 @@ impl Scenario {
         if has_others {
             return Err(field("protocol", Mistake::NotInProtocol));
         }
+
         if let Some(position) = self.faults.iter().position(|fault| fault.kind.needs_product()) {
             return Err(Flaw {
                 location: FlawLocation::Fault(position),
                 what: Mistake::NotInProtocol,
             });
         }
+
         let is_of_register = |call: &ApiCall| {
             matches!(
                 call,

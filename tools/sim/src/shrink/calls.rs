@@ -122,6 +122,7 @@ fn first_keys(scenario: &Scenario) -> Scenario {
     {
         return renumbered;
     }
+
     let [mut registers, mut lists, mut counters, mut locks, mut queues, mut players] =
         [const { Numbers::none() }; 6];
     for operation in &mut renumbered.operations {

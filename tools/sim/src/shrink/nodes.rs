@@ -82,15 +82,18 @@ fn without(scenario: &Scenario, gone: u64, inheritance: Reassignment) -> Scenari
     // The next node, which gets the number of the removed one. After the last node, the first one.
     let heir = if gone > nodes { 1 } else { gone };
     let renumbered = |node: u64| if node > gone { node - 1 } else { node };
+
     smaller.core.retain(|node| *node != gone);
     smaller.core.iter_mut().for_each(|node| *node = renumbered(*node));
     smaller.liars.retain(|node| *node != gone);
     smaller.liars.iter_mut().for_each(|node| *node = renumbered(*node));
+
     let is_free = |node: &u64| !smaller.core.contains(node) && !smaller.liars.contains(node);
     let missing: Vec<u64> = (1..=nodes).filter(is_free).collect();
     let lacking = smaller.quorum().saturating_sub(smaller.core.len() as u64);
     smaller.core.extend(missing.into_iter().take(lacking as usize));
     smaller.core.sort_unstable();
+
     let position = (gone - 1) as usize;
     smaller.settings.clocks.remove(position);
     if !smaller.settings.network.regions.is_empty() {
@@ -102,8 +105,10 @@ fn without(scenario: &Scenario, gone: u64, inheritance: Reassignment) -> Scenari
     if let Some(redis) = smaller.redis.as_mut().filter(|redis| !redis.skews_ms.is_empty()) {
         redis.skews_ms.remove(position);
     }
+
     let faults = smaller.faults.into_iter();
     smaller.faults = faults.filter_map(|fault| inherited(fault, gone, heir, inheritance)).collect();
+
     if matches!(inheritance, Reassignment::Nobody) {
         smaller.operations.retain(|operation| operation.node != gone);
     }
@@ -117,6 +122,7 @@ fn without(scenario: &Scenario, gone: u64, inheritance: Reassignment) -> Scenari
         }
         operation.node = if operation.node == gone { heir } else { renumbered(operation.node) };
     }
+
     for change in &mut smaller.catalog {
         change.node = if change.node == gone { heir } else { renumbered(change.node) };
     }

@@ -18,6 +18,7 @@ const TIMES: [&str; 4] = ["heartbeat_ms", "election_min_ms", "election_max_ms", 
 
 pub(super) fn simplify(search: &mut Search<'_>) {
     leave_keyspaces_out(search);
+
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.skews_ms.clear()));
     attempt(search, |scenario| {
         scenario.redis.iter_mut().for_each(|redis| redis.max_staleness_ms = None);
@@ -35,6 +36,7 @@ pub(super) fn simplify(search: &mut Search<'_>) {
         let redis = scenario.redis.iter_mut();
         redis.for_each(|redis| (redis.level, redis.max_staleness_ms) = (Level::Linearizable, None));
     });
+
     attempt(search, |scenario| {
         scenario
             .leaderless
@@ -44,12 +46,14 @@ pub(super) fn simplify(search: &mut Search<'_>) {
     attempt(search, |scenario| {
         scenario.leaderless.iter_mut().for_each(|keyspace| keyspace.shards = 1);
     });
+
     let plain = Settings::plain(search.best().hosts());
     if search.best().settings == plain
         || search.attempt_with(|scenario| scenario.settings = plain.clone())
     {
         return;
     }
+
     let clocks = &plain.clocks;
     let tables: [&dyn Fn(&mut Settings); 4] = [
         &|settings| settings.clocks.clone_from(clocks),
@@ -60,6 +64,7 @@ pub(super) fn simplify(search: &mut Search<'_>) {
     for make_plain in tables {
         attempt(search, |scenario| make_plain(&mut scenario.settings));
     }
+
     attempt(search, |scenario| {
         let old = scenario.settings.clone();
         scenario.settings = with_plain(old, |path| TIMES.contains(&path));
@@ -71,6 +76,7 @@ pub(super) fn simplify(search: &mut Search<'_>) {
             scenario.settings = with_plain(old, |candidate| candidate == path);
         });
     }
+
     // These have no path, because they are absent when they have their default values.
     attempt(search, |scenario| scenario.settings.value_bytes = 0);
     attempt(search, |scenario| scenario.settings.stalls = false);

@@ -124,6 +124,7 @@ impl World {
                 }
             }
             FaultKind::Pause { .. } => self.hosts[&id].pause(&mut self.env),
+
             FaultKind::SlowDisk { extra_us, .. } => {
                 self.host(id).disk.slow_down(fault, *extra_us);
                 self.env.checks.on_slow_disk(id);
@@ -153,11 +154,13 @@ impl World {
             }
             FaultKind::CopyDisk { .. } => self.copy_disk(fault, id),
             FaultKind::OldCopy { .. } => self.hosts[&id].copy_replicas(&self.env),
+
             FaultKind::ClockJump { by_ms, .. } => self.hosts[&id].jump_clock(*by_ms, &mut self.env),
             FaultKind::ClockDrift { ppm, .. } => {
                 self.hosts[&id].set_drift(Some(*ppm), &mut self.env);
             }
             FaultKind::ClockStrobe { .. } => self.strobe(fault, false),
+
             FaultKind::Isolate { .. }
             | FaultKind::Partition { .. }
             | FaultKind::Clog { .. }
@@ -243,6 +246,7 @@ impl World {
     fn damage(&mut self, fault: usize, kind: &FaultKind, id: NodeId, for_ns: u64) {
         self.note_repairs();
         self.crash(id, false);
+
         let mut rng = self.env.timeline.timing_seed().of(
             Topic::Damage,
             id.0,
@@ -256,6 +260,7 @@ impl World {
             .map(|keyspace| keyspace.id.0.to_string())
             .collect();
         let space = &keyspaces[rng.below(keyspaces.len() as u64) as usize];
+
         let apply = |disk: &mut HostDisk| match kind {
             FaultKind::FlipBit { place, .. } => disk.flip_bit(*place, &mut rng.clone()),
             FaultKind::LatentSectorError { place, .. } => {
@@ -267,6 +272,7 @@ impl World {
             }
             _ => unreachable!("it is damage"),
         };
+
         if self.admits_damage(id, kind, &apply) && apply(&mut self.host(id).disk) {
             self.harm(id);
             if let FaultKind::Wipe { what, .. } = kind {
@@ -280,6 +286,7 @@ impl World {
                 }
             }
         }
+
         self.env.timeline.schedule(for_ns.max(self.clock_lag_ns(id)), Event::Restart { node: id });
     }
 

@@ -123,6 +123,7 @@ impl World {
         if !self.env.scenario.settings.healing {
             return true;
         }
+
         let harm = match kind {
             FaultKind::Wipe { what: Wiped::Tables | Wiped::Row, .. } => Harm::Tables,
             FaultKind::Wipe { what: Wiped::All | Wiped::Log, .. } | FaultKind::CopyDisk { .. } => {
@@ -134,6 +135,7 @@ impl World {
         let has_successor = id.0 <= self.env.scenario.nodes
             && (self.healing.successors.len() as u64) < self.env.scenario.new_members
             && self.env.checks.members().present.contains_key(&id);
+
         if self.healing.harmed.contains_key(&id)
             || self.is_recovering()
             || !self.hosts[&id].can_start()
@@ -141,16 +143,19 @@ impl World {
         {
             return false;
         }
+
         self.healing.harmed.insert(id, harm);
         if self.healing.harmed.len() == 1 {
             return true;
         }
+
         let mut trial = self.hosts[&id].disk.copy();
         apply(&mut trial);
         if !self.keeps_copies(id, &trial) {
             self.healing.harmed.remove(&id);
             return false;
         }
+
         coverage_points::SEVERAL_DAMAGED.reach();
         if self.healing.harmed.len() as u64 == self.env.scenario.nodes {
             coverage_points::ALL_DAMAGED.reach();

@@ -70,6 +70,7 @@ impl<'a> LivenessCheck<'a> {
         {
             return;
         }
+
         let replicas_settling_ns =
             if env.checks.has_shards() { REPLICAS_SETTLE_MS * MS } else { 0 };
         let have_left = requests.stop_clients(env);
@@ -82,6 +83,7 @@ impl<'a> LivenessCheck<'a> {
         if self.world.requests.are_open() {
             self.wait(LAST_CALLS_MS * MS);
         }
+
         let lost = lost.or(self.world.healing.lost());
         self.finish_jobs();
         let core = if members_change {
@@ -98,6 +100,7 @@ impl<'a> LivenessCheck<'a> {
         if core.is_empty() || self.world.violation().is_some() {
             return;
         }
+
         self.wait(replicas_settling_ns);
         // Removals can leave no majority of right clocks. If the common time then steps back, keys
         // expire later.
@@ -111,6 +114,7 @@ impl<'a> LivenessCheck<'a> {
             reach!("sim: removals left a common time that is behind");
             self.wait(behind_ms * MS);
         }
+
         check_no_dead_leader(&core, &self.world.hosts, &mut self.world.env);
         for id in &core {
             self.check_serves(*id, &core);
@@ -118,6 +122,7 @@ impl<'a> LivenessCheck<'a> {
                 return;
             }
         }
+
         // Watchers read the remaining messages, and all nodes learn what is committed.
         self.wait(self.settling_ns);
         self.wait_after_last_update(replicas_settling_ns);
@@ -183,6 +188,7 @@ impl<'a> LivenessCheck<'a> {
             let is_as_listed = |(group, present): &(GroupId, Option<Configuration>)| {
                 *present == members.configuration(*group)
             };
+
             let lost = lost.filter(|lost| members.present.contains_key(lost));
             let dead = &members.dead;
             if listed.is_some()
@@ -193,6 +199,7 @@ impl<'a> LivenessCheck<'a> {
             {
                 return listed.iter().flat_map(Configuration::members).collect();
             }
+
             if env.checks.violation().is_some()
                 || lost.is_some_and(|lost| members.is_last_replica(lost))
             {
@@ -205,6 +212,7 @@ impl<'a> LivenessCheck<'a> {
                 env.report_violation(Invariant::Liveness, description);
                 return Vec::new();
             }
+
             // The controller removes a member that has a successor, unless it may have had the only
             // copy of a write.
             let needs_operator = |id: &NodeId| {
@@ -376,6 +384,7 @@ fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
     let (Some(region), Some(leader)) = (declared, hosts.leader_of(env.keyspaces.main())) else {
         return;
     };
+
     let members = &env.checks.members().present;
     let placement = env.checks.members().placement(env.keyspaces.main());
     // A move does not end while one of its nodes is down. Until then, the others have no vote.
@@ -385,6 +394,7 @@ fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
     let may_lead = |id: NodeId| {
         !is_stuck || group.is_none_or(|group| group.raft().configuration().is_voter(id))
     };
+
     let is_there = |id: &NodeId| {
         members.get(id).is_some_and(|member| member.region == region)
             && env
@@ -393,6 +403,7 @@ fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
                 .configuration(env.keyspaces.main())
                 .is_some_and(|members| members.is_voter(*id))
     };
+
     // Without declared replicas, the region must also get a voter.
     let could_vote = |id: &NodeId| {
         members.get(id).is_some_and(|member| member.region == region && !member.is_learner)
@@ -405,6 +416,7 @@ fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
         .get(&env.keyspaces.main())
         .is_some_and(|entry| entry.replication_factor.is_none());
     let lacks_voter = is_everywhere && core.iter().any(could_vote) && !members.keys().any(is_there);
+
     if lacks_voter || !is_there(&leader) && core.iter().any(|id| is_there(id) && may_lead(*id)) {
         let description = format!(
             "after healing, node {leader} leads, but the leader should be in region {region}"

@@ -73,6 +73,7 @@ impl<'a> RedisFrontEnd<'a> {
         else {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         };
+
         let Some(declared) = self.serving(node, lineage) else {
             return self.requests.respond(
                 request,
@@ -80,9 +81,11 @@ impl<'a> RedisFrontEnd<'a> {
                 self.env,
             );
         };
+
         let routing = routing(node, &declared, &call);
         let local = self.hosts[&node].clock.local(self.env.now());
         routing.set_in_job(local, declared.gate.stage != Stage::Open);
+
         if let RedisWork::Execute(body) = &call.work
             && routing.needs_retry(local, body)
         {
@@ -95,6 +98,7 @@ impl<'a> RedisFrontEnd<'a> {
             };
             self.requests.routers.repeated.insert(request, repeated);
         }
+
         self.attempt(node, request, call, &declared, routing);
     }
 
@@ -154,11 +158,15 @@ impl<'a> RedisFrontEnd<'a> {
         let RedisCall { work, seen, max_staleness, timeout, .. } = call;
         let id = declared.id;
         let has_leader = declared.level.has_leader();
+
+        // A keyspace that replaces another one has its own range of positions. A position from
+        // another range means nothing in its logs.
         let first_position =
             if declared.lineage() == id { 0 } else { u64::from(id.0) * POSITIONS_PER_KEYSPACE };
         let seen =
             seen.0.checked_sub(first_position).filter(|index| *index < POSITIONS_PER_KEYSPACE);
         let seen = LogIndex(seen.unwrap_or(0));
+
         let client = Requests::client(request, &self.env.scenario);
         let updates = client
             .filter(|_| !has_leader)
@@ -171,6 +179,7 @@ impl<'a> RedisFrontEnd<'a> {
             routing.clone(),
             Session { seen, positions, max_staleness, updates, only_shards: None },
         );
+
         let (is_write, input, backup) = match work {
             RedisWork::Execute(body) => (!body.is_read(), router::Input::Execute(body), None),
             RedisWork::ReadBackup(reads) => (
@@ -179,6 +188,7 @@ impl<'a> RedisFrontEnd<'a> {
                 Some(BackupReader::new(reads)),
             ),
         };
+
         self.requests.add(request, node, id, is_write);
         let routed = Routed {
             router,
@@ -272,6 +282,7 @@ impl<'a> RedisFrontEnd<'a> {
         let mut next = Some(input);
         let mut effects = Vec::new();
         let mut refused = VecDeque::new();
+
         while let Some(input) = next.take().or_else(|| refused.pop_front()) {
             routed.router.step(self.hosts[&routed.node].clock.local(now), input, &mut effects);
             for effect in effects.drain(..) {
@@ -303,6 +314,7 @@ impl<'a> RedisFrontEnd<'a> {
                 }
             }
         }
+
         let host = &self.hosts[&routed.node];
         let at = routed
             .router
@@ -315,6 +327,7 @@ impl<'a> RedisFrontEnd<'a> {
                 Local::RouterTick { request, at },
             );
         }
+
         if !routed.router.is_idle() {
             self.requests.routers.insert(request, routed);
         }
@@ -407,11 +420,13 @@ impl<'a> RedisFrontEnd<'a> {
         let node = routed.node;
         let group = routed.id.shard(shard);
         let now = self.env.now();
+
         self.env.checks.on_routed(now, node, group);
         routed
             .connection
             .iter_mut()
             .for_each(|connection| connection.on_request(routed.id, id, &body));
+
         let id = self.requests.routers.add_call(request, id);
         self.requests.add(id, node, group, !body.is_read());
         let due = due(now, routed.timeout);
@@ -421,9 +436,11 @@ impl<'a> RedisFrontEnd<'a> {
             max_staleness,
             ..RedisRequest::new(Origin::Here(id), body, deadline)
         };
+
         if !routed.has_leader {
             return self.send_to_replica(node, group, id, request, due);
         }
+
         // Blocking commands have their own timeout.
         let is_due =
             request.body.waiting().is_none() && !self.hosts[&node].up().machine(group).has_failed();
@@ -441,6 +458,7 @@ impl<'a> RedisFrontEnd<'a> {
             routed.max_staleness,
             is_due.then_some(due),
         );
+
         self.hosts[&node].send_to_redis(
             group,
             ToMachine::Execute { requests: vec![request] },

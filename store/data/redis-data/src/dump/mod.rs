@@ -15,6 +15,7 @@ impl Held<'_> {
     pub fn write<W: Write>(&self, writer: &mut Writer<W>, ahead_ms: i64) -> io::Result<()> {
         let expires_at_ms = self.expires_at_ms.map(|at_ms| at_ms.saturating_add(ahead_ms));
         let mut begin = |kind, len: usize| writer.key(self.key, expires_at_ms, kind, len as u64);
+
         match self.value {
             Value::String(text) => {
                 begin(Kind::String, 1)?;
@@ -27,6 +28,7 @@ impl Held<'_> {
                         .iter()
                         .try_for_each(|(field, value)| writer.part(Part::Field(&field, &value)));
                 };
+
                 let shifted = |at_ms: i64| at_ms.saturating_add(ahead_ms).max(0);
                 writer.expiring_hash(
                     self.key,

@@ -19,6 +19,7 @@ const DELETED: Event = (b'g', "del");
 /// The event of a change to one key.
 fn event(command: Option<&Command>, change: &Change) -> Option<Event> {
     let name = command.map_or("", |command| command.spec.name);
+
     Some(match change {
         Change::Delete { .. } if command.is_none() => (b'e', "evicted"),
         Change::Delete { .. } => DELETED,
@@ -26,6 +27,7 @@ fn event(command: Option<&Command>, change: &Change) -> Option<Event> {
         Change::ExpireAt { .. } => (b'g', "expire"),
         Change::Persist { .. } => (b'g', "persist"),
         Change::PutString { .. } | Change::Overwrite { .. } => (b'$', text_event(name)),
+
         Change::PutFields { .. } | Change::WriteFields { .. } => match name {
             "hincrby" | "hincrbyfloat" => (b'h', name),
             _ => (b'h', "hset"),
@@ -35,8 +37,10 @@ fn event(command: Option<&Command>, change: &Change) -> Option<Event> {
             (b'h', if at_ms.is_some() { "hexpire" } else { "hpersist" })
         }
         Change::ExpireFields { .. } => (b'h', "hexpired"),
+
         Change::AddMembers { .. } => (b's', "sadd"),
         Change::RemoveMembers { .. } => (b's', if name == "spop" { name } else { "srem" }),
+
         Change::Push { .. } if name == "sort" => (b'l', "sortstore"),
         Change::Push { end, .. } => (b'l', if *end == End::Left { "lpush" } else { "rpush" }),
         Change::Pop { .. } | Change::RemoveAt { .. } if matches!(name, "ltrim" | "lrem") => {
@@ -47,6 +51,7 @@ fn event(command: Option<&Command>, change: &Change) -> Option<Event> {
         Change::Insert { .. } => (b'l', "linsert"),
         Change::RemoveAt { .. } => (b'l', "lrem"),
         Change::Keep { .. } => (b'l', "ltrim"),
+
         Change::PutScore { .. } | Change::PutScores { .. } => (b'z', score_event(command)),
         Change::RemoveScores { .. } | Change::RemoveBetween { .. } => {
             (b'z', removal_event(command))
@@ -55,6 +60,7 @@ fn event(command: Option<&Command>, change: &Change) -> Option<Event> {
         Change::PutSortedSet { .. } if name.starts_with("georadius") => (b'z', "georadiusstore"),
         Change::PutSortedSet { .. } => (b'z', name),
         Change::Stream { change, .. } => (b't', stream_event(command, change)?),
+
         Change::Rename { .. } | Change::Copy { .. } | Change::Move { .. } | Change::Flush => {
             return None;
         }

@@ -48,6 +48,7 @@ pub(crate) fn to_lua(
     budget: &Budget,
 ) -> mlua::Result<Value> {
     budget.spend(1)?;
+
     let is_3 = protocol == Protocol::Resp3;
     let text = |text: &[u8]| lua.create_string(text).map(Value::String);
     Ok(match reply {
@@ -60,6 +61,7 @@ pub(crate) fn to_lua(
         }
         Reply::Integer(number) => Value::Number(*number as mlua::Number),
         Reply::Bulk(bytes) => text(bytes)?,
+
         Reply::Null | Reply::NullArray if is_3 => Value::Nil,
         Reply::Null | Reply::NullArray => Value::Boolean(false),
         Reply::Bool(flag) if is_3 => Value::Boolean(*flag),
@@ -75,6 +77,7 @@ pub(crate) fn to_lua(
             field(lua, "verbatim_string", Value::Table(table))?
         }
         Reply::Verbatim { text: content, .. } => text(content)?,
+
         Reply::Set(members) if is_3 => {
             let table = lua.create_table_with_capacity(0, members.len())?;
             for member in members {

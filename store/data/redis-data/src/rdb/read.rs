@@ -200,6 +200,7 @@ impl<R: Read> Reader<R> {
                     let args = args.into_iter().chain([self.input.string()?]).collect();
                     return Ok(Some(Item::Command(args)));
                 }
+
                 record::EXPIRY_MS => expires_at_ms = Some(i64::from_le_bytes(self.input.array()?)),
                 record::EXPIRY_S => {
                     expires_at_ms = Some(i64::from(i32::from_le_bytes(self.input.array()?)) * 1000);
@@ -208,6 +209,7 @@ impl<R: Read> Reader<R> {
                 record::FREQUENCY => {
                     self.input.u8()?;
                 }
+
                 record::SLOT => self.input.pass_lengths(3)?,
                 record::VALKEY_SLOT_IMPORT if self.format == Format::Valkey => {
                     return Err(ReadError::SlotsMoving);
@@ -223,6 +225,7 @@ impl<R: Read> Reader<R> {
                         what: "functions as a preview of Redis 7.0 wrote them",
                     });
                 }
+
                 record::END => return self.end().map(|()| None),
                 // Any other byte is the type of a value, and begins a key.
                 packing => {

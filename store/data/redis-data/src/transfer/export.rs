@@ -155,6 +155,7 @@ impl Export {
                 self.note_whole(database, key);
                 self.note_whole(*to_database, key);
             }
+
             Change::ExpireAt { key, .. } | Change::Persist { key } => {
                 self.note_elements(database, key, None, None::<Bytes>);
             }
@@ -183,6 +184,7 @@ impl Export {
             }
             // `note_removed` has seen their elements.
             Change::RemoveBetween { .. } | Change::ExpireFields { .. } => {}
+
             Change::Overwrite { key, .. }
             | Change::Push { key, .. }
             | Change::Pop { key, .. }
@@ -197,6 +199,7 @@ impl Export {
             | Change::PutSet { key, .. }
             | Change::PutSortedSet { key, .. } => self.note_whole(database, key),
         }
+
         self.changed_bytes <= CHANGED_MAX_BYTES
     }
 

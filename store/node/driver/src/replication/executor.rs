@@ -248,6 +248,7 @@ impl Executor {
                     &PeerMessage::Envelope(envelope),
                 );
             }
+
             Event::Input(input) => {
                 if protocol_log::is_enabled() {
                     self.log_input(now, &input);
@@ -263,6 +264,7 @@ impl Executor {
                 }
                 self.core.step(now, input, &mut round.effects);
             }
+
             Event::Write(group, write, requested_at) => {
                 round.longest_wait = round.longest_wait.max(now.since(requested_at));
                 if let (Some(traced), Some(parent)) = (&mut self.traced, write.envelope.trace) {
@@ -274,6 +276,7 @@ impl Executor {
             Event::Redis(group, request, quorum) => {
                 round.redis.entry((group, quorum)).or_default().push(request);
             }
+
             Event::Send(messages) => {
                 for (to, group, message) in messages {
                     self.peers.send(to, group, &message);
@@ -284,6 +287,7 @@ impl Executor {
                     self.peers.send(to, DEFAULT_GROUP, &PeerMessage::PubSub(message));
                 }
             }
+
             // Only the executor's own thread can open connections. It does so with the status.
             Event::MembersChanged => self.status_at = now,
             Event::Shard(change) => self.change_shards(now, change, &mut round.effects),
@@ -467,6 +471,7 @@ impl Executor {
 
     fn execute(&mut self, now: Time, effect: Effect, completions: &mut Vec<(u64, Completion)>) {
         let SharedThreads { log: to_log, maintenance, .. } = &self.shared_threads;
+
         match effect {
             Effect::Append { group, is_acknowledged, write, log, then } => {
                 let traced =
@@ -490,6 +495,7 @@ impl Executor {
                 }
                 self.apply(group, MachineInput::Apply { entries });
             }
+
             Effect::ReadReady { group, sequences, staleness } => {
                 if let Some(shared) = self.group(group) {
                     shared.set_staleness(staleness);
@@ -509,6 +515,7 @@ impl Executor {
             Effect::Fail { sequence, failure } => {
                 completions.push((sequence, Completion::Failed(failure)));
             }
+
             Effect::ReadSnapshot { group, request } => {
                 maintenance.send(MaintenanceJob::ReadSnapshot { group, request });
             }
@@ -524,6 +531,7 @@ impl Executor {
                     self.group(group).map(|shared| shared.name()).unwrap_or_default().into();
                 self.node.shared.fail(NodeFailure::Machine { keyspace, detail });
             }
+
             Effect::CompactLog { group, upto, retention } => {
                 to_log.send(LogJob::Change(LogChange::Compact { group, upto, retention }, None));
             }
@@ -533,6 +541,7 @@ impl Executor {
             Effect::ReadLog { group, request } => {
                 to_log.send(LogJob::Read { group, request, reader: maintenance.clone() });
             }
+
             Effect::Became { group, role, term, leader } => self.on_role(group, role, term, leader),
             Effect::Ignored { group, from, what } => {
                 let keyspace = self.group(group).map(|shared| shared.name());

@@ -151,6 +151,7 @@ fn describe(direction: Direction, body: &Body) -> Option<(&'static str, Option<L
         Body::VoteReply { granted: true, .. } => ("granted a vote", "got a vote", None),
         Body::VoteReply { .. } => ("denied a vote", "was denied a vote", None),
         Body::TimeoutNow => ("offered the leadership", "was offered the leadership", None),
+
         Body::AppendRejected { hint_index, .. } => (
             "rejected entries that do not continue the log",
             "a member rejected entries that do not continue its log",
@@ -162,6 +163,7 @@ fn describe(direction: Direction, body: &Body) -> Option<(&'static str, Option<L
         Body::SnapshotChunk { ref meta, sequence: 0, .. } => {
             ("began to send a snapshot", "began to receive a snapshot", Some(meta.index))
         }
+
         Body::RepairRequest { has_lost_state: true, .. } => (
             "asked for a snapshot to repair the tables",
             "was asked for a snapshot to repair tables",
@@ -183,6 +185,7 @@ fn describe(direction: Direction, body: &Body) -> Option<(&'static str, Option<L
         ),
         _ => return None,
     };
+
     Some((if direction == Direction::Sent { sent } else { received }, index))
 }
 

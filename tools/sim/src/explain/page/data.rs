@@ -137,6 +137,7 @@ fn row(
     let node = |id: &quorate_types::NodeId| lane_of[&Actor::Node(*id)];
     let at = number(event.at.0);
     let lane = lane_of[&event.actor];
+
     match &event.what {
         EventKind::Sent { message, to, kind, term, description } => {
             let kind = kinds.iter().position(|known| known == kind).unwrap_or_else(|| {
@@ -158,6 +159,7 @@ fn row(
             json!([at, lane, 1, number(*message), node(from)])
         }
         EventKind::Lost { message, why } => json!([at, lane, 2, number(*message), why]),
+
         EventKind::Became { role, term, leader } => {
             let role = match role {
                 Role::Follower => 0,
@@ -176,10 +178,12 @@ fn row(
         EventKind::Started { description } => json!([at, lane, 7, shortened(description)]),
         EventKind::Crashed { how } => json!([at, lane, 8, how]),
         EventKind::Refused { description } => json!([at, lane, 9, shortened(description)]),
+
         EventKind::FaultBegan { fault, description } => {
             json!([at, lane, 10, fault, shortened(description)])
         }
         EventKind::FaultEnded { fault } => json!([at, lane, 11, fault]),
+
         EventKind::Invoked { operation, description } => {
             json!([at, lane, 12, operation, shortened(description)])
         }
@@ -201,6 +205,7 @@ fn row(
 fn bands(story: &Explanation<'_>, lane_of: &BTreeMap<Actor, usize>, end: Time) -> Vec<Band> {
     let mut bands: Vec<Band> = Vec::new();
     let mut leading: BTreeMap<Actor, u64> = BTreeMap::new();
+
     for event in story.events {
         match &event.what {
             EventKind::Became { role: Role::Leader, term, .. } => {
@@ -222,6 +227,7 @@ fn bands(story: &Explanation<'_>, lane_of: &BTreeMap<Actor, usize>, end: Time) -
                 } else {
                     shortened(description)
                 };
+
                 bands.push(Band {
                     fault: *fault,
                     name: drawn.map_or(Value::Null, name),
@@ -243,6 +249,7 @@ fn bands(story: &Explanation<'_>, lane_of: &BTreeMap<Actor, usize>, end: Time) -
             _ => {}
         }
     }
+
     bands
 }
 

@@ -52,12 +52,14 @@ fn header(out: &mut String, story: &Explanation<'_>, title: &str, left_out: usiz
             "<p class=\"description\">{description} <span class=\"at\">at {at}</span></p>"
         );
     }
+
     let command = escape_html(story.command);
     let _ = writeln!(
         out,
         "<div class=\"command\"><span>Run again</span> <code id=\"command\">{command}</code> \
          <button type=\"button\" id=\"copy\">Copy</button></div>"
     );
+
     let size = escape_html(&text::size(story.scenario));
     let protocol = story
         .scenario
@@ -77,10 +79,12 @@ fn header(out: &mut String, story: &Explanation<'_>, title: &str, left_out: usiz
         let _ = write!(out, " · {}", escape_html(&story.scenario.note));
     }
     out.push_str("</p>\n");
+
     let liars = liars(story.scenario, story.events);
     if !liars.is_empty() {
         let _ = writeln!(out, "<p class=\"facts\"><b>Liars:</b> {}</p>", liars.join("<br>"));
     }
+
     if !story.coverage.is_empty() {
         let _ = write!(
             out,
@@ -92,5 +96,6 @@ fn header(out: &mut String, story: &Explanation<'_>, title: &str, left_out: usiz
         }
         out.push_str("</ul></details>\n");
     }
+
     out.push_str("</header>\n");
 }

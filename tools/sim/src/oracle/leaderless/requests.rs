@@ -265,6 +265,7 @@ impl Requests {
     ) -> Check {
         let node = open.executor.unwrap_or(open.node);
         let terms = self.terms(open.declaration);
+
         if let Err(failure) = response {
             let must_respond = terms.is_available && !open.is_hindered;
             if must_respond && now.since(open.at) > TIMEOUT {
@@ -275,6 +276,7 @@ impl Requests {
             }
             return Ok(());
         }
+
         // The other node may have crashed or left since it responded.
         let has = if open.executor.is_some() { updates.ever(node) } else { updates.now(node) };
         // A removed node that does not know of its removal can still accept writes. Other nodes do
@@ -285,6 +287,7 @@ impl Requests {
             );
             return broken(Invariant::FreshReads, description);
         }
+
         if !terms.from_memory
             && open.executor.is_none()
             && !updates.stored(node).includes(&open.shown)
@@ -296,6 +299,7 @@ impl Requests {
             );
             return broken(Invariant::Sessions, description);
         }
+
         open.written.map_or(Ok(()), |dot| self.on_acknowledged(dot, open, updates))
     }
 

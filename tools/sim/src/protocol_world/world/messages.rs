@@ -17,6 +17,7 @@ impl<C: Core> World<'_, C> {
             let incarnation = self.host(from).incarnation;
             return self.queue.put(self.now, Event::Own { node: from, incarnation, message });
         }
+
         self.counts.messages += 1;
         let number = self.counts.messages;
         let summary = C::describe(&message, Summary::new(self.trace.keeps()));
@@ -28,6 +29,7 @@ impl<C: Core> World<'_, C> {
             Actor::Node(from),
             EventKind::Sent { message: number, to, kind, term: Term(term), description },
         );
+
         let fate = if C::USES_CONNECTIONS {
             self.fate_of_packet(from, to)
         } else {

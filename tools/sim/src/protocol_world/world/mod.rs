@@ -218,6 +218,7 @@ impl<'a, C: Core> World<'a, C> {
         if let Some(held) = node.and_then(|node| self.host(node).held.as_mut()) {
             return held.push(event);
         }
+
         match event {
             event @ Event::Arrive { .. } => self.deliver(event),
             Event::Disconnect { node, from, connection } => {
@@ -235,6 +236,7 @@ impl<'a, C: Core> World<'a, C> {
                 then.into_iter().for_each(|(to, message)| self.send(node, to, message));
                 self.sync(node);
             }
+            // These belong to an earlier incarnation of the node.
             Event::Own { .. } | Event::Synced { .. } => {}
             Event::Tick { node, at } => {
                 if self.host(node).tick_at == Some(at) {
@@ -242,9 +244,11 @@ impl<'a, C: Core> World<'a, C> {
                     self.step(node, Input::Tick);
                 }
             }
+
             Event::Start { node } => self.start(node),
             Event::BeginFault { fault } => self.begin_fault(fault),
             Event::EndFault { fault } => self.end_fault(fault),
+
             Event::Begin { client } => {
                 let request = self.clients.begin(self.now, client, self.scenario);
                 if let Some(Request { command, .. }) = &request {

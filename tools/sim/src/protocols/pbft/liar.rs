@@ -145,6 +145,7 @@ impl Pbft {
         if to == self.config.id {
             return Some(message);
         }
+
         if self.rng.chance(1, SILENT_ONE_OF) {
             out.push(Effect::Lie(Lie::Silence {
                 to,
@@ -152,6 +153,7 @@ impl Pbft {
             }));
             return None;
         }
+
         Some(match message {
             Message::PrePrepare(proposal) => {
                 Message::PrePrepare(self.other_value(to, proposal, out))

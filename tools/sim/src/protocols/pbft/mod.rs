@@ -133,6 +133,7 @@ impl Core for Pbft {
             failures: 0,
             next_beat: now,
         };
+
         let mut executed = Vec::new();
         for record in records {
             match record {
@@ -150,10 +151,12 @@ impl Core for Pbft {
                 Record::Stable(proof) => pbft.stable = proof,
             }
         }
+
         let stable = pbft.stable_number();
         pbft.slots.retain(|number, _| *number > stable);
         let proposals = pbft.slots.values().filter_map(|slot| slot.proposal?.said.value);
         pbft.waiting = proposals.collect();
+
         // The first step executes them again.
         let me = config.id;
         let report = |value| BTreeMap::from([(me, value)]);

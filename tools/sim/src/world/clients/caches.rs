@@ -235,18 +235,22 @@ impl Caches {
         let now = env.now();
         let limit_ns = limit_ns(&env.scenario);
         let mut violation = None;
+
         if is_any_paused || now.0 > self.checked_at.0 + TICK_NS {
             self.paused_at = now;
         }
         self.checked_at = now;
+
         // Nodes measure the limit with their own clocks.
         let has_limit = !env.scenario.faults.iter().any(|fault| fault.kind.moves_clock());
         let is_overdue = |at: Time| has_limit && now.0 > self.paused_at.max(at).0 + limit_ns;
+
         for group in env.keyspaces.shards(Keyspace::Redis) {
             let Some(oracle) = env.checks.group(*group) else { continue };
             let Some(data) = oracle.redis_dataset() else { continue };
             self.keys
                 .extend(data.keys(0, BEFORE_ALL).map(|key| (*group, Bytes::copy_from_slice(key))));
+
             let heard = self.interest.tracked.heard(*group);
             for client in &mut self.clients {
                 let is_informed = client.mailbox.0.hold().is_empty();
@@ -270,6 +274,7 @@ impl Caches {
                 }
             }
         }
+
         violation
             .into_iter()
             .for_each(|description| env.report_violation(Invariant::Caches, description));
@@ -294,6 +299,7 @@ impl Caches {
                 tracked.add(id, mailbox, keyspace, &vec![Bytes::new(); id as usize]);
                 client.phase = Phase::Tracking;
             }
+
             let lacking: Vec<_> =
                 self.keys.iter().filter(|(_, key)| !client.values.contains_key(key)).collect();
             if !may_read
@@ -303,10 +309,12 @@ impl Caches {
             {
                 continue;
             }
+
             let (group, key) = lacking[rng.below(lacking.len() as u64) as usize].clone();
             if id == 0 {
                 tracked.read(id, group.keyspace(), [&key].into_iter());
             }
+
             let sequence = FIRST_READ + rng.below(FIRST_READ);
             let request = RedisRequest {
                 origin: Origin::Here(sequence),

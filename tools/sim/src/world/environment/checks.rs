@@ -70,6 +70,7 @@ impl Checks {
         let settings = &scenario.settings;
         let drift_ppm = settings.clocks.iter().map(|clock| clock.drift_ppm.unsigned_abs()).max();
         let clocks_are_true = clocks_are_true(scenario);
+
         for group in keyspace.shards() {
             if self.groups.contains_key(&group) {
                 continue;
@@ -84,12 +85,14 @@ impl Checks {
                 self.shards.insert(group, oracle);
                 continue;
             }
+
             let tables = Box::new(MemoryTables::new());
             let mut kv = Kv::open_with(tables, settings.machine_options()).expect("memory");
             age_machine(&mut kv, first);
             if group == DEFAULT_GROUP && first > LogIndex(0) {
                 keyspaces.restore_catalog(&mut kv);
             }
+
             let mut oracle = Oracle::new(group, kv, clocks_are_true, drift_ppm.unwrap_or_default());
             if keyspace.data == declaration::Data::Redis {
                 oracle.expect_redis(keyspace);

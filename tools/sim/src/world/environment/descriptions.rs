@@ -110,6 +110,7 @@ pub fn raft_message(body: &Body) -> String {
         Body::PreVoteReply { gap_before, .. } | Body::VoteReply { gap_before, .. } => {
             format!("yes, from a log that may have a gap before term {gap_before}")
         }
+
         Body::Append { previous_index, previous_term, entries, commit } => {
             let entries = match (entries.first(), entries.last()) {
                 (Some(first), Some(last)) => {
@@ -128,6 +129,7 @@ pub fn raft_message(body: &Body) -> String {
         }
         Body::Heartbeat { commit, round } => format!("commit {commit}, round {round}"),
         Body::HeartbeatReply { round } => format!("round {round}"),
+
         Body::SnapshotChunk { meta, sequence, last, .. } => {
             format!("chunk {sequence} of {}{}", meta.index, if *last { ", the last" } else { "" })
         }
@@ -135,6 +137,7 @@ pub fn raft_message(body: &Body) -> String {
             format!("{index} is installed")
         }
         Body::SnapshotProgress { index, next } => format!("{index}, next chunk: {next}"),
+
         Body::Forward { proposals, .. } => format!("{} proposals", proposals.len()),
         Body::ForwardRejected { ids, reason, .. } => format!("{} proposals: {reason:?}", ids.len()),
         Body::RepairRequest { first, last, has_lost_state } => {

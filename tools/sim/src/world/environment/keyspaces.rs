@@ -34,6 +34,7 @@ impl Keyspaces {
             );
             declared.expect("a string takes everything");
         };
+
         if let Some(redis) = &scenario.redis {
             let staleness = redis.max_staleness_ms.map(|ms| format!("max_staleness = '{ms}ms'\n"));
             let region = redis
@@ -48,6 +49,7 @@ impl Keyspaces {
                 [staleness, region, cache, count, replicas].into_iter().flatten().collect();
             declare(Keyspace::Redis, redis.level, redis.durability, &more);
         }
+
         for (select, settings) in (1..).zip(&scenario.leaderless) {
             let reads = if settings.reads > 1 {
                 format!("\nreads = {}", settings.reads)
@@ -64,14 +66,17 @@ impl Keyspaces {
             );
             declare(settings.keyspace(), settings.level, settings.durability, &copies);
         }
+
         let all = Declarations::parse(&text).expect("the declarations are valid");
         let declared = Keyspace::ALL
             .into_iter()
             .filter_map(|keyspace| Some((keyspace, all.get(keyspace.name())?.clone())));
         let declared: BTreeMap<_, _> = declared.collect();
+
         let first = declared.iter().filter(|(keyspace, _)| !scenario.is_created_later(**keyspace));
         let declarations = Declarations::of(first.map(|(_, keyspace)| keyspace.clone()).collect())
             .expect("so is a part of them");
+
         let of_first =
             |name| declarations.get(name).map_or(Vec::new(), declaration::Keyspace::shards);
         let shards: BTreeMap<_, _> =

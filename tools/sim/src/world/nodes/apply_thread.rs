@@ -205,11 +205,13 @@ impl ApplyThread {
         let group = self.group;
         self.deadline.take();
         let machine = self.machine.as_mut()?;
+
         if let MachineInput::Apply { entries } = &input {
             for entry in entries {
                 env.on_apply(id, group, entry);
             }
         }
+
         let recovers = match &input {
             MachineInput::Redis { message: ToMachine::Recover(order), .. } => Some(order.meta()),
             _ => None,
@@ -221,6 +223,7 @@ impl ApplyThread {
             MachineInput::Apply { entries } => entries.last().map(|last| (last.index, last.term)),
             _ => None,
         };
+
         let mut effects = Vec::new();
         let allowance = env.scenario.settings.inline_steps;
         let rng = &mut env.timeline.decide(Topic::Inline, id);
@@ -230,6 +233,7 @@ impl ApplyThread {
             self.on_failure(&failure.to_string(), disk, env);
             return None;
         }
+
         if let Some(at) = recovers {
             // The skipped positions must be like entries that change nothing.
             for index in (before.0 + 1..=at.index.0).map(LogIndex) {
@@ -238,6 +242,7 @@ impl ApplyThread {
             }
             env.timeline.note(id, || format!("it recovers shard {group}"));
         }
+
         if let Machine::Redis(machine) = machine {
             machine.check_invariants();
             if !machine.lacks_data() {
@@ -248,6 +253,7 @@ impl ApplyThread {
                 }
             }
         }
+
         if let Some((index, term)) = applies {
             env.record_in(group, id, EventKind::Applied { index, term });
         }

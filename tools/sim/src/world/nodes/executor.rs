@@ -33,6 +33,7 @@ impl World {
         if what.shard().is_some_and(|shard| !running.has_opened(shard)) {
             return;
         }
+
         match what {
             Local::Tick { at } => {
                 if host.on_timer(None, at, env) {
@@ -50,6 +51,7 @@ impl World {
                     self.step_machine(id, group, MachineInput::Tick);
                 }
             }
+
             Local::LogDone => {
                 if running.log.on_done(disk, env) {
                     coverage_points::WRITE_ASTRAY.reach();
@@ -62,9 +64,11 @@ impl World {
                 self.step(id, input);
             }
             Local::Housekeeping => running.log.on_housekeeping(disk, env),
+
             Local::MachineDone { group } => {
                 let Some(job) = running.machine(group).take_job(env) else { return };
                 self.step_machine(id, group, job);
+                // The node may have crashed during the step.
                 if let Some(running) = &mut self.hosts[&id].running {
                     running.machine(group).start(&mut self.env);
                 }
@@ -91,6 +95,7 @@ impl World {
                 }
                 self.step(id, input);
             }
+
             Local::FollowCatalog => self.follow_catalog(id),
             Local::BarrierPassed => self.on_barrier_passed(id),
             Local::BackupRound => self.on_backup_round(id),
@@ -190,6 +195,7 @@ impl World {
     fn execute(&mut self, id: NodeId, effect: Effect) {
         let host = &mut self.hosts[&id];
         let env = &mut self.env;
+
         match effect {
             Effect::Append { group, write, log, then, .. } => {
                 if let Some(oracle) = env.checks.group(group) {
@@ -211,6 +217,7 @@ impl World {
                 host.queue_log(LogJob::Change(LogChange::RecordCommit { group, index }), env);
             }
             Effect::ReadLog { group, request } => host.read_log(group, request, env),
+
             Effect::Send { to, group, message } => self.send(id, to, group, &message),
             Effect::Apply { group, entries } => {
                 host.queue_machine(group, MachineInput::Apply { entries }, env);
@@ -229,6 +236,7 @@ impl World {
                 let read = Local::ReadSnapshot { group, request };
                 env.timeline.schedule_local(host.incarnation(), delay, read);
             }
+
             Effect::Became { group, role, term, leader } => {
                 self.on_became(id, group, role, term, leader);
             }
@@ -400,6 +408,7 @@ impl World {
         message: &PeerMessage,
     ) {
         assert_ne!(from, to, "nodes never send messages to themselves");
+
         self.counts.messages += 1;
         let number = self.counts.messages;
         let link = (from.0, to.0);
@@ -409,12 +418,14 @@ impl World {
             Actor::Node(from),
             EventKind::Sent { message: number, to, kind, term, description: text },
         );
+
         let sender = self.hosts.running(from).expect("the sender is running");
         let bootstrap_id = sender.known.list().bootstrap_id;
         let mut bytes = group.encoded();
         message.encode(&mut bytes);
         self.counts.message_bytes += bytes.len() as u64;
         let bytes = Bytes::from(bytes);
+
         match self.network.fate(link) {
             Fate::Lost(why) => self.lose(to, number, why),
             Fate::Arrives(delays) => {

@@ -546,6 +546,7 @@ impl Host {
             run_token: seeds.clone().fork().next_u64(),
             crash_recovery: quorate_node::CrashRecovery::default(),
         };
+
         let engine: Arc<dyn Engine> = Arc::new(self.disk.engine().clone());
         let disk: Arc<dyn Disk> = Arc::new(self.disk.files().clone());
         quorate_recovery::open(

@@ -83,10 +83,12 @@ impl World {
         let now = self.env.now();
         let known = self.known_at_start(id);
         self.check_damage(id, &opened);
+
         let Opened { groups, replicas, log, bootstrap, catalog, .. } = opened;
         let is_complete = catalog.awaited().is_none();
         reach!("sim: a node started without the catalog that it has confirmed", if !is_complete);
         let (keyspaces, _) = catalog.declarations().seed(&self.env.keyspaces.declarations, id);
+
         let monitor = self.new_monitor(id);
         let last_batch = self.hosts[&id].disk.last_batch();
         let mut running = Running::new(
@@ -100,6 +102,7 @@ impl World {
             &self.env,
         );
         running.links = self.env.scenario.settings.detours.then(|| Links::new(id, now));
+
         // A new node has only the default keyspace.
         let main = groups.iter().find(|opened| opened.group.id() == self.env.keyspaces.main());
         let raft = main.unwrap_or(&groups[0]).group.raft();
@@ -112,6 +115,7 @@ impl World {
         if self.hosts[&id].disk.is_harmed() {
             coverage_points::HARM_SURVIVED.reach();
         }
+
         self.host(id).running = Some(running);
         self.start_caches(id);
         if is_complete {
@@ -119,15 +123,18 @@ impl World {
             self.start_controller(id);
         }
         self.start_upkeep(id);
+
         // The planned interruption, if any, did not happen.
         self.host(id).disk.keep_power();
         self.env.timeline.record(Actor::Node(id), EventKind::Started { description });
+
         if is_complete {
             self.check_in_force(id);
         }
         if self.host(id).up().catalog.is_unfinished() {
             self.wake_catalog(id, u64::MAX);
         }
+
         self.add_shards(id, groups, replicas);
         if self.env.records_members() {
             let initial =
@@ -137,6 +144,7 @@ impl World {
                 .machine(DEFAULT_GROUP)
                 .set_bootstrapper(Bootstrapper::new(initial, id.0, !id.0, keyspaces));
         }
+
         let list = self.host(id).up().machine(DEFAULT_GROUP).view().members().clone();
         self.on_members(id, &list);
         self.refresh_needs(id);

@@ -56,21 +56,25 @@ impl World {
         {
             return;
         }
+
         self.env.timeline.schedule_local(
             self.hosts[&id].incarnation(),
             ROUND_MS * MS,
             Local::BackupRound,
         );
+
         let led = self.led_by(id);
         let unix_ms = self.unix_ms(id);
         let running = self.host(id).up();
         let groups: Vec<_> = running.machines().keys().copied().collect();
         let members = running.informed.clone();
+
         let backup = self.node_backup(id);
         let mut confirmed = std::mem::take(&mut backup.confirmed);
         let sequence = FIRST_CONFIRMATION + backup.began_ms.len() as u64;
         backup.began_ms.push(unix_ms);
         confirmed.retain(|shard| led.get(&shard.group) == Some(&shard.term));
+
         self.step_backup(
             id,
             Input::Round(Round {
@@ -81,6 +85,7 @@ impl World {
                 confirmed,
             }),
         );
+
         let deadline = self.hosts[&id].clock.local(self.env.now()) + Duration::from_secs(2);
         for group in groups {
             self.step(

@@ -33,6 +33,7 @@ impl World {
         if attempt == 0 && matches!(wanted.change, ChangeKind::Undo { .. }) {
             self.feed_undo(change);
         }
+
         let is_done = if wanted.change == ChangeKind::Create {
             // It may take a job.
             attempt > 0 && self.env.checks.catalog().serving(wanted.keyspace.name()).is_some()
@@ -45,6 +46,7 @@ impl World {
         if is_done || attempt == ATTEMPTS_MAX || self.healed_at.is_some() {
             return;
         }
+
         let id = NodeId((wanted.node - 1 + attempt) % self.env.scenario.hosts() + 1);
         let mut proposal = None;
         if self.hosts.is_up(id) && !self.hosts.is_paused(id) {
@@ -59,6 +61,7 @@ impl World {
                     });
                     proposal = Some(self.kv(id).propose(entries.into()));
                 }
+                // Only a node with the newest catalog can know that nothing is left to do.
                 Ok(None) if version == self.env.checks.members().catalog.version => return,
                 Ok(None) => {}
                 Err(refusal) => {
@@ -66,6 +69,7 @@ impl World {
                 }
             }
         }
+
         self.env
             .timeline
             .schedule(PAUSE_NS, Event::ChangeKeyspace { change, attempt: attempt + 1, proposal });
@@ -79,12 +83,14 @@ impl World {
         if list.present.is_empty() {
             return Err("it knows no members yet".to_owned());
         }
+
         let declared =
             Declarations::of_catalog(&list.catalog).expect("nodes write valid declarations");
         let serving = declared.get(&name).ok_or_else(|| format!("there is no keyspace {name}"));
         let start = |task| {
             Ok(jobs::start(cluster, task, "").map_err(|refusal| refusal.to_string())?.change)
         };
+
         let request = match wanted.change {
             ChangeKind::Create => {
                 Change::Create { keyspace: self.env.keyspaces.declared(wanted.keyspace).clone() }
@@ -102,6 +108,7 @@ impl World {
                     named.find(|hidden| matches!(hidden.state, KeyspaceState::Deleted { .. }));
                 Change::Purge { id: deleted.ok_or("no such keyspace is deleted")?.keyspace.id }
             }
+
             ChangeKind::Convert(layout) => {
                 let source = serving?;
                 let declaration = laid_out(source, source.clone(), layout)?.encoded();
@@ -144,6 +151,7 @@ impl World {
                 return jobs::cancel(cluster, job).map_err(|refusal| refusal.to_string());
             }
         };
+
         match (request.plan(list, cluster.me), &request) {
             (Err(ChangeRefusal::NeedsJob { .. }), Change::Create { keyspace }) => {
                 start(Task::Create { declaration: keyspace.encoded() })

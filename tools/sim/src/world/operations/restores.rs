@@ -166,6 +166,7 @@ impl Backups {
         let (Some(oldest), error_ms) = (keyspace.windows.first(), clock_error_ms(env)) else {
             return Ok(());
         };
+
         let kept_ms = true_unix_ms(env.now()) - policy(env).keep_ms + error_ms.unwrap_or(0);
         let before = self
             .windows
@@ -176,9 +177,11 @@ impl Backups {
         {
             return Err("moments have expired too early".to_owned());
         }
+
         let reader = Reader::new(&*self, manifest, &keyspace.declaration)
             .map_err(|error| error.to_string())?;
         let logs = Log::of_keyspace(&keyspace.declaration, env);
+
         // Most of the time, nothing happens. So the moments are those of entries, and the ends of
         // windows.
         let times = logs
@@ -193,6 +196,7 @@ impl Backups {
                 && (*at_ms >= kept_ms)
                 && (error_ms.is_some() || !env.catalog_changes())
         });
+
         for _ in 0..MOMENTS.min(moments.len()) {
             let at_ms = moments[rng.below(moments.len() as u64) as usize];
             let is_at_start = |error_ms| {
@@ -309,6 +313,7 @@ fn check_moment(
 ) -> Result<(), String> {
     let cut: BTreeMap<usize, LogIndex> =
         shards.iter().map(|(shard, index, _)| (*shard, *index)).collect();
+
     let mut decided = BTreeSet::new();
     for (shard, upto, data) in shards {
         let log = &logs[&shard];
@@ -317,6 +322,7 @@ fn check_moment(
         {
             return Err(format!("has the keys of shard {child} twice, or not at all"));
         }
+
         let is_wrong = |(applied_at, entry): &&(Time, Entry)| match (error_ms, entry.index <= upto)
         {
             (None, _) => false,
@@ -331,10 +337,12 @@ fn check_moment(
                 entry.index
             ));
         }
+
         let Restored::Redis { mut dataset, .. } = data else { continue };
         if log.hashes.get(&upto).is_some_and(|hash| *hash != dataset.state_hash()) {
             return Err(format!("has other data in shard {shard} than the replicas had at {upto}"));
         }
+
         let prepared: BTreeSet<TransactionId> = dataset.prepared_transactions().collect();
         dataset.finish_all(&mut decided);
         for (id, (index, _)) in logs
