@@ -63,12 +63,22 @@ impl Reply {
             | Reply::Pairs(_)
             | Reply::Table(_) => match self.open(protocol, out) {
                 None => {}
-                Some(Parts::Items(items)) => items.for_each(|item| item.write(protocol, out)),
-                Some(Parts::Flat(pairs)) => pairs.for_each(|pair| put_both(out, pair, protocol)),
-                Some(Parts::KeyValues(pairs)) => pairs.for_each(|pair| {
-                    put_len(out, b'*', 2);
-                    put_both(out, pair, protocol);
-                }),
+                Some(Parts::Items(items)) => {
+                    for item in items {
+                        item.write(protocol, out);
+                    }
+                }
+                Some(Parts::Flat(pairs)) => {
+                    for pair in pairs {
+                        put_both(out, pair, protocol);
+                    }
+                }
+                Some(Parts::KeyValues(pairs)) => {
+                    for pair in pairs {
+                        put_len(out, b'*', 2);
+                        put_both(out, pair, protocol);
+                    }
+                }
             },
         }
     }

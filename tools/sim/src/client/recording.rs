@@ -242,7 +242,10 @@ impl Recorder {
         call: &ApiCall,
     ) {
         if !self.keyspace.has_leader() {
-            return self.merged.iter_mut().for_each(|merged| merged.invoke(client, node, call));
+            if let Some(merged) = &mut self.merged {
+                merged.invoke(client, node, call);
+            }
+            return;
         }
 
         self.expire(now);
@@ -324,7 +327,10 @@ impl Recorder {
         end: &End,
     ) {
         if !self.keyspace.has_leader() {
-            return self.merged.iter_mut().for_each(|merged| merged.ended(client, end));
+            if let Some(merged) = &mut self.merged {
+                merged.ended(client, end);
+            }
+            return;
         }
 
         self.expire(now);

@@ -68,7 +68,9 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
         }
     }
     // A conversion closes the connections of such clients.
-    scenario.redis.iter_mut().for_each(|redis| redis.tracking = false);
+    if let Some(redis) = &mut scenario.redis {
+        redis.tracking = false;
+    }
 
     let redis = scenario.redis.iter().map(|_| Keyspace::Redis);
     let keyspaces: Vec<Keyspace> =

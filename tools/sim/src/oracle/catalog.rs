@@ -96,9 +96,9 @@ impl CatalogOracle {
                 created.push(keyspace.clone());
                 Known::new(keyspace)
             });
-            created.extend(
-                (known.declared.newest().splits != keyspace.splits).then(|| keyspace.clone()),
-            );
+            if known.declared.newest().splits != keyspace.splits {
+                created.push(keyspace.clone());
+            }
             if let Some(purged_in) = known.purged_in {
                 return Err(format!(
                     "Keyspace {name} has the id {id}, which was purged in version {purged_in}."

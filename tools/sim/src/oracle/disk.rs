@@ -352,11 +352,12 @@ impl Disk {
                     && raft.last_index() < *index
                     && !raft.has_gap()
             };
-            return self.acknowledged.filter(is_lost).map_or(Ok(()), |(index, _)| {
-                Err(format!(
+            if let Some((index, _)) = self.acknowledged.filter(is_lost) {
+                return Err(format!(
                     "without entry {index}, which it has acknowledged, and does not know of the gap"
-                ))
-            });
+                ));
+            }
+            return Ok(());
         }
 
         let certain_below = self.truncations.iter().min().copied().unwrap_or(LogIndex(u64::MAX));

@@ -91,7 +91,9 @@ impl Settings {
             within(name, number, 1, i64::MAX.cast_unsigned())?;
         }
 
-        self.lost_nodes.iter().try_for_each(|id| within("lost_nodes", *id, 1, nodes))?;
+        for id in &self.lost_nodes {
+            within("lost_nodes", *id, 1, nodes)?;
+        }
         within("value_bytes", self.value_bytes, 0, MAX_VALUE_BYTES)?;
         within("first_index", self.first_index, 0, MAX_FIRST_INDEX)?;
 
@@ -101,9 +103,9 @@ impl Settings {
         if !self.workers.is_empty() {
             one_for_each("workers", self.workers.len(), nodes)?;
         }
-        self.workers.iter().try_for_each(|count| {
-            within("workers", *count, 1, quorate_node::WorkerId::COUNT_MAX as u64)
-        })?;
+        for count in &self.workers {
+            within("workers", *count, 1, quorate_node::WorkerId::COUNT_MAX as u64)?;
+        }
 
         one_for_each("clocks", self.clocks.len(), nodes)?;
         for clock in &self.clocks {

@@ -134,8 +134,12 @@ fn first_keys(scenario: &Scenario) -> Scenario {
             | ApiCall::PutFor { key, .. }
             | ApiCall::CompareAndSet { key, .. } => *key = registers.number(*key),
             ApiCall::Transact { reads, appends } => {
-                reads.iter_mut().for_each(|list| *list = lists.number(*list));
-                appends.iter_mut().for_each(|(list, _)| *list = lists.number(*list));
+                for list in reads {
+                    *list = lists.number(*list);
+                }
+                for (list, _) in appends {
+                    *list = lists.number(*list);
+                }
             }
             ApiCall::Increment { counter }
             | ApiCall::PipelineIncrements { counter, .. }

@@ -77,16 +77,24 @@ fn has_too_many_liars(scenario: &Scenario) -> bool {
 
 fn without(scenario: &Scenario, gone: u64, inheritance: Reassignment) -> Scenario {
     let mut smaller = scenario.clone();
-    *(if gone > scenario.nodes { &mut smaller.new_members } else { &mut smaller.nodes }) -= 1;
+    if gone > scenario.nodes {
+        smaller.new_members -= 1;
+    } else {
+        smaller.nodes -= 1;
+    }
     let nodes = smaller.hosts();
     // The next node, which gets the number of the removed one. After the last node, the first one.
     let heir = if gone > nodes { 1 } else { gone };
     let renumbered = |node: u64| if node > gone { node - 1 } else { node };
 
     smaller.core.retain(|node| *node != gone);
-    smaller.core.iter_mut().for_each(|node| *node = renumbered(*node));
+    for node in &mut smaller.core {
+        *node = renumbered(*node);
+    }
     smaller.liars.retain(|node| *node != gone);
-    smaller.liars.iter_mut().for_each(|node| *node = renumbered(*node));
+    for node in &mut smaller.liars {
+        *node = renumbered(*node);
+    }
 
     let is_free = |node: &u64| !smaller.core.contains(node) && !smaller.liars.contains(node);
     let missing: Vec<u64> = (1..=nodes).filter(is_free).collect();

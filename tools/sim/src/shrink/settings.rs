@@ -5,7 +5,8 @@
 
 use super::search::Search;
 use crate::scenario::{
-    Bounds, ClockSettings, DiskSettings, Keyspace, NetworkSettings, Scenario, Settings,
+    Bounds, ClockSettings, DiskSettings, Keyspace, NetworkSettings, RedisSettings, Scenario,
+    Settings,
 };
 use quorate_node::declaration::Level;
 use toml::{Table, Value};
@@ -19,32 +20,26 @@ const TIMES: [&str; 4] = ["heartbeat_ms", "election_min_ms", "election_max_ms", 
 pub(super) fn simplify(search: &mut Search<'_>) {
     leave_keyspaces_out(search);
 
-    attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.skews_ms.clear()));
-    attempt(search, |scenario| {
-        scenario.redis.iter_mut().for_each(|redis| redis.max_staleness_ms = None);
-    });
-    attempt(search, |scenario| {
-        scenario.redis.iter_mut().for_each(|redis| redis.leader_region = None);
-    });
-    attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.maxmemory = None));
-    attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.tracking = false));
-    attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.replicas = None));
-    attempt(search, |scenario| {
-        scenario.redis.iter_mut().for_each(|redis| (redis.shards, redis.replicas) = (None, None));
-    });
-    attempt(search, |scenario| {
-        let redis = scenario.redis.iter_mut();
-        redis.for_each(|redis| (redis.level, redis.max_staleness_ms) = (Level::Linearizable, None));
+    attempt_redis(search, |redis| redis.skews_ms.clear());
+    attempt_redis(search, |redis| redis.max_staleness_ms = None);
+    attempt_redis(search, |redis| redis.leader_region = None);
+    attempt_redis(search, |redis| redis.maxmemory = None);
+    attempt_redis(search, |redis| redis.tracking = false);
+    attempt_redis(search, |redis| redis.replicas = None);
+    attempt_redis(search, |redis| (redis.shards, redis.replicas) = (None, None));
+    attempt_redis(search, |redis| {
+        (redis.level, redis.max_staleness_ms) = (Level::Linearizable, None);
     });
 
     attempt(search, |scenario| {
-        scenario
-            .leaderless
-            .iter_mut()
-            .for_each(|keyspace| (keyspace.replicas, keyspace.shards) = (None, 1));
+        for keyspace in &mut scenario.leaderless {
+            (keyspace.replicas, keyspace.shards) = (None, 1);
+        }
     });
     attempt(search, |scenario| {
-        scenario.leaderless.iter_mut().for_each(|keyspace| keyspace.shards = 1);
+        for keyspace in &mut scenario.leaderless {
+            keyspace.shards = 1;
+        }
     });
 
     let plain = Settings::plain(search.best().hosts());
@@ -90,6 +85,15 @@ pub(super) fn simplify(search: &mut Search<'_>) {
     attempt(search, |scenario| scenario.settings.lost_nodes.clear());
     attempt(search, |scenario| scenario.settings.lease_reads_ppm = None);
     attempt(search, |scenario| scenario.settings.network.regions.clear());
+}
+
+/// Tries a change to the settings of the Redis keyspace, if the scenario has one.
+fn attempt_redis(search: &mut Search<'_>, change: fn(&mut RedisSettings)) {
+    attempt(search, |scenario| {
+        if let Some(redis) = &mut scenario.redis {
+            change(redis);
+        }
+    });
 }
 
 /// Removes keyspaces with the calls of their clients.

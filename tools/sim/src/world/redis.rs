@@ -295,10 +295,9 @@ impl<'a> RedisFrontEnd<'a> {
                     Effect::Publish(_) | Effect::Warn(_) => {}
                     Effect::Respond(response) => self.respond(request, &mut routed, response),
                     Effect::Backup(Ok(BackupStep::Rows { shard, rows, is_first, is_last })) => {
-                        routed
-                            .backup
-                            .iter_mut()
-                            .for_each(|backup| backup.add(shard, rows.clone(), is_first, is_last));
+                        if let Some(backup) = &mut routed.backup {
+                            backup.add(shard, rows, is_first, is_last);
+                        }
                         next = Some(router::Input::Continue);
                     }
                     Effect::Backup(end) => {
@@ -320,7 +319,9 @@ impl<'a> RedisFrontEnd<'a> {
             .router
             .next_deadline()
             .map(|deadline| host.clock.when(deadline).max(Time(now.0 + 1)));
-        if let Some(at) = at.filter(|at| routed.timer.set(*at)) {
+        if let Some(at) = at
+            && routed.timer.set(at)
+        {
             self.env.timeline.schedule_local_at(
                 host.incarnation(),
                 at,
@@ -422,10 +423,9 @@ impl<'a> RedisFrontEnd<'a> {
         let now = self.env.now();
 
         self.env.checks.on_routed(now, node, group);
-        routed
-            .connection
-            .iter_mut()
-            .for_each(|connection| connection.on_request(routed.id, id, &body));
+        if let Some(connection) = &mut routed.connection {
+            connection.on_request(routed.id, id, &body);
+        }
 
         let id = self.requests.routers.add_call(request, id);
         self.requests.add(id, node, group, !body.is_read());

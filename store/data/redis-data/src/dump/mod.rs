@@ -24,9 +24,10 @@ impl Held<'_> {
             Value::Hash(hash) => {
                 let Some(first_ms) = hash.first_expiry_ms() else {
                     begin(Kind::Hash, hash.len())?;
-                    return hash
-                        .iter()
-                        .try_for_each(|(field, value)| writer.part(Part::Field(&field, &value)));
+                    for (field, value) in hash.iter() {
+                        writer.part(Part::Field(&field, &value))?;
+                    }
+                    return Ok(());
                 };
 
                 let shifted = |at_ms: i64| at_ms.saturating_add(ahead_ms).max(0);
@@ -36,28 +37,36 @@ impl Held<'_> {
                     shifted(first_ms),
                     hash.len() as u64,
                 )?;
-                hash.fields().try_for_each(|field| {
+                for field in hash.fields() {
                     writer.expiring_field(
                         Part::Field(&field.name, &field.value),
                         shifted(first_ms),
                         field.expires_at_ms.map(shifted),
-                    )
-                })
+                    )?;
+                }
+                Ok(())
             }
             Value::Set(set) => {
                 begin(Kind::Set, set.len())?;
-                set.iter().try_for_each(|member| writer.part(Part::Element(&member)))
+                for member in set.iter() {
+                    writer.part(Part::Element(&member))?;
+                }
+                Ok(())
             }
             Value::List(list) => {
                 begin(Kind::List, list.len())?;
-                list.iter().try_for_each(|element| writer.part(Part::Element(&element)))
+                for element in list.iter() {
+                    writer.part(Part::Element(&element))?;
+                }
+                Ok(())
             }
             // Redis adds members faster if the best one comes first.
             Value::SortedSet(set) => {
                 begin(Kind::SortedSet, set.len())?;
-                let mut members = set.iter().rev();
-                members
-                    .try_for_each(|(member, score)| writer.part(Part::Scored(member, score.get())))
+                for (member, score) in set.iter().rev() {
+                    writer.part(Part::Scored(member, score.get()))?;
+                }
+                Ok(())
             }
             Value::Stream(stream) => {
                 writer.stream(self.key, expires_at_ms)?;

@@ -300,7 +300,10 @@ impl Requests {
             return broken(Invariant::Sessions, description);
         }
 
-        open.written.map_or(Ok(()), |dot| self.on_acknowledged(dot, open, updates))
+        match open.written {
+            Some(dot) => self.on_acknowledged(dot, open, updates),
+            None => Ok(()),
+        }
     }
 
     fn on_acknowledged(&mut self, dot: Dot, open: &OpenRequest, updates: &Updates) -> Check {

@@ -233,7 +233,9 @@ impl<'a, C: Core> World<'a, C> {
             }
             Event::Synced { node, incarnation } if self.host(node).incarnation == incarnation => {
                 let then = self.host(node).disk.end_sync();
-                then.into_iter().for_each(|(to, message)| self.send(node, to, message));
+                for (to, message) in then {
+                    self.send(node, to, message);
+                }
                 self.sync(node);
             }
             // These belong to an earlier incarnation of the node.

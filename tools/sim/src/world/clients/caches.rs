@@ -275,9 +275,9 @@ impl Caches {
             }
         }
 
-        violation
-            .into_iter()
-            .for_each(|description| env.report_violation(Invariant::Caches, description));
+        if let Some(description) = violation {
+            env.report_violation(Invariant::Caches, description);
+        }
     }
 
     /// Lets each client take its next step. Returns the reads for the state machines.

@@ -228,7 +228,9 @@ impl World {
             }
             Effect::ReadReady { group, sequences, staleness } => {
                 host.up().machine(group).staleness = staleness;
-                sequences.into_iter().for_each(|sequence| self.on_readable(id, group, sequence));
+                for sequence in sequences {
+                    self.on_readable(id, group, sequence);
+                }
             }
             Effect::Fail { sequence, failure } => self.on_failure(id, sequence, failure),
             Effect::ReadSnapshot { group, request } => {
