@@ -159,8 +159,8 @@ fn every_event_is_in_the_data() {
     assert_eq!(kinds, (0..16).collect(), "each kind has its own number");
     for (row, event) in rows.iter().zip(&events) {
         assert_eq!(row[0].as_u64(), Some(event.at.0));
-        let lane = row[1].as_u64().expect("a lane") as usize;
-        assert_eq!(json["lanes"][lane][0].as_str(), Some(event.actor.to_string().as_str()));
+        let track = row[1].as_u64().expect("a track") as usize;
+        assert_eq!(json["tracks"][track][0].as_str(), Some(event.actor.to_string().as_str()));
     }
     assert_eq!(rows[0][3].as_str(), Some(HOSTILE), "texts are unchanged");
     assert_eq!(
@@ -177,21 +177,21 @@ fn a_fault_is_shown_at_the_nodes_that_it_affects() {
     let (_, page) = explained(&every_kind("calm"), "calm");
     let json: Value = serde_json::from_str(data(&page)).expect("the data is JSON");
     let faults = json["faults"].as_array().expect("a list of faults");
-    let lane = |at: usize| {
-        faults[at]["lanes"]
+    let track = |at: usize| {
+        faults[at]["tracks"]
             .as_array()
-            .expect("lanes")
+            .expect("tracks")
             .iter()
-            .map(|lane| json["lanes"][lane.as_u64().expect("a lane") as usize][0].clone())
+            .map(|track| json["tracks"][track.as_u64().expect("a track") as usize][0].clone())
             .collect::<Vec<_>>()
     };
     assert_eq!(faults.len(), 3);
-    assert_eq!(lane(0), ["node 1"], "the leader at that time");
+    assert_eq!(track(0), ["node 1"], "the leader at that time");
     assert_eq!(faults[0]["until"], 14_000_000, "the actual end, not the planned one");
-    assert_eq!(lane(1), ["node 2"]);
+    assert_eq!(track(1), ["node 2"]);
     assert!(faults[1]["until"].is_null(), "instantaneous");
     assert_eq!(faults[1]["description"], "an operator transfers the leadership to node 2");
-    assert!(lane(2).is_empty(), "a fault that the scenario does not know");
+    assert!(track(2).is_empty(), "a fault that the scenario does not know");
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn a_run_without_violation_or_events_can_be_explained() {
     let json: Value = serde_json::from_str(data(&page)).expect("the data is JSON");
     assert!(json["violation"].is_null());
     assert_eq!(
-        json["lanes"].as_array().map(Vec::len),
+        json["tracks"].as_array().map(Vec::len),
         Some(4),
         "the world and the scenario's nodes"
     );

@@ -6,10 +6,10 @@
     width = Math.max($("time").clientWidth, 300);
     rowHeight = rows.length <= 6 ? 46 : rows.length <= 12 ? 38 : rows.length <= 30 ? 30 : 24;
     sizeCanvas(lines, width, Math.max(rows.length, 1) * rowHeight + 6);
-    sizeCanvas(head, width, RULER + lanesUsed() * LANE);
+    sizeCanvas(head, width, RULER + tracksUsed() * TRACK);
     later();
   }
-  const lanesUsed = () => (faults.length === 0 ? 0 : Math.min(faults.length, MAX_LANES));
+  const tracksUsed = () => (faults.length === 0 ? 0 : Math.min(faults.length, MAX_TRACKS));
 
   function readColours() {
     colours = coloursOf(["card", "ink", "faint", "line", "stripe", "ok", "ok-edge", "info", "info-edge", "fail", "fail-edge", "fault",
@@ -220,27 +220,27 @@
     headPen.fillStyle = colours.line;
     headPen.fillRect(0, height - 1, width, 1);
     headPen.textAlign = "left";
-    const ends = new Array(MAX_LANES).fill(-1);
+    const ends = new Array(MAX_TRACKS).fill(-1);
     for (const fault of faults) {
-      fault.lane = -1;
+      fault.track = -1;
       const left = Math.max(pixel(fault.x), GUTTER), right = Math.min(pixel(fault.end), width);
       if (right < GUTTER || left > width) continue;
       const text = fault.f + (fault.value ? " " + fault.value : "");
       const wide = Math.max(right - left, Math.min(text.length * charWidth + 10, 230));
-      const lane = ends.findIndex((end) => end < left);
+      const track = ends.findIndex((end) => end < left);
       // If faults are closer to each other than their labels are wide, only some get a label.
-      if (lane < 0 || lane >= lanesUsed() || (lane > 0 && right - left < 8)) continue;
-      ends[lane] = left + wide + 4;
-      Object.assign(fault, { lane, left, right: left + wide });
-      const y = RULER + lane * LANE;
+      if (track < 0 || track >= tracksUsed() || (track > 0 && right - left < 8)) continue;
+      ends[track] = left + wide + 4;
+      Object.assign(fault, { track, left, right: left + wide });
+      const y = RULER + track * TRACK;
       headPen.globalAlpha = 0.22;
       headPen.fillStyle = colours.fault;
-      headPen.fillRect(left, y + 1, Math.max(right - left, 2), LANE - 3);
+      headPen.fillRect(left, y + 1, Math.max(right - left, 2), TRACK - 3);
       headPen.globalAlpha = 1;
       headPen.fillStyle = colours.fault;
-      headPen.fillRect(left, y + 1, 2, LANE - 3);
+      headPen.fillRect(left, y + 1, 2, TRACK - 3);
       headPen.fillStyle = colours.ink;
-      headPen.fillText(truncate(text, Math.min(wide, width - left) - 8), left + 6, y + LANE / 2);
+      headPen.fillText(truncate(text, Math.min(wide, width - left) - 8), left + 6, y + TRACK / 2);
     }
   }
 

@@ -9,7 +9,7 @@
   }));
   const byId = new Map(ops.map((op) => [op.id, op]));
 
-  const GUTTER = 118, RULER = 24, LANE = 17, MAX_LANES = 3, MAX_SCALE = 260;
+  const GUTTER = 118, RULER = 24, TRACK = 17, MAX_TRACKS = 3, MAX_SCALE = 260;
   const lines = $("lines"), head = $("head"), scroll = $("scroll"), tip = $("tip");
   const pen = lines.getContext("2d"), headPen = head.getContext("2d");
 

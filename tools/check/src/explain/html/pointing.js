@@ -37,8 +37,8 @@
     },
   });
   head.addEventListener("pointermove", (event) => {
-    const lane = Math.floor((event.offsetY - RULER) / LANE);
-    const fault = faults.find((f) => f.lane === lane && event.offsetX >= f.left && event.offsetX <= f.right);
+    const track = Math.floor((event.offsetY - RULER) / TRACK);
+    const fault = faults.find((f) => f.track === track && event.offsetX >= f.left && event.offsetX <= f.right);
     showTooltip(fault ? inLines([["fault", fault.f], ["value", fault.value || "nil"], ["lines", linesOf(fault.lines)]]) : null, event.clientX, event.clientY);
   });
   head.addEventListener("pointerleave", () => showTooltip(null));

@@ -26,10 +26,10 @@ pub struct Page {
     /// The ids of the nodes that lie.
     liars: Vec<u64>,
     /// Name, type (0: world, 1: node, 2: client), id.
-    lanes: Vec<(String, u8, Value)>,
+    tracks: Vec<(String, u8, Value)>,
     /// Kinds of messages, in order of first appearance.
     kinds: Vec<&'static str>,
-    /// Time in nanoseconds, lane, type (the position in [`EventKind`]), and further values that
+    /// Time in nanoseconds, track, type (the position in [`EventKind`]), and further values that
     /// depend on the type.
     events: Vec<Value>,
     faults: Vec<Band>,
@@ -51,7 +51,7 @@ struct Band {
     /// `null` if the fault was instantaneous.
     until: Option<Value>,
     /// The affected nodes. Empty if the fault affects the network as a whole.
-    lanes: Vec<usize>,
+    tracks: Vec<usize>,
 }
 
 #[derive(Serialize)]
@@ -63,13 +63,14 @@ struct Broken {
 
 impl Page {
     pub fn of(story: &Explanation<'_>) -> Page {
-        let lanes = lanes(story);
-        let lane_of: BTreeMap<Actor, usize> =
-            lanes.iter().copied().enumerate().map(|(at, a)| (a, at)).collect();
+        let tracks = tracks(story);
+        let track_of: BTreeMap<Actor, usize> =
+            tracks.iter().copied().enumerate().map(|(at, a)| (a, at)).collect();
         let protocol = story.scenario.protocol;
         let mut kinds = Vec::new();
         let drawn = drawn(story.events, MAX_DRAWN);
-        let events = drawn.iter().map(|event| row(protocol, event, &lane_of, &mut kinds)).collect();
+        let events =
+            drawn.iter().map(|event| row(protocol, event, &track_of, &mut kinds)).collect();
         let last = story.events.last().map_or(Time(0), |event| event.at);
         let end = story.violation.map_or(last, |violation| violation.at.max(last));
         Page {
@@ -77,7 +78,7 @@ impl Page {
             liars: story.scenario.liars.clone(),
             kinds,
             events,
-            faults: bands(story, &lane_of, end),
+            faults: bands(story, &track_of, end),
             violation: story.violation.map(|violation| Broken {
                 at: number(violation.at.0),
                 guarantee: violation.invariant.guarantee_in(protocol),
@@ -85,13 +86,13 @@ impl Page {
             }),
             end: number(end.0),
             left_out: story.events.len() - drawn.len(),
-            lanes: lanes.into_iter().map(lane).collect(),
+            tracks: tracks.into_iter().map(track).collect(),
         }
     }
 }
 
 /// The world, the nodes of the scenario, and all others that appear in events.
-fn lanes(story: &Explanation<'_>) -> Vec<Actor> {
+fn tracks(story: &Explanation<'_>) -> Vec<Actor> {
     let node = Actor::Node;
     let mut actors = BTreeSet::new();
     actors.extend((1..=story.scenario.hosts().min(64)).map(|id| node(quorate_types::NodeId(id))));
@@ -107,7 +108,7 @@ fn lanes(story: &Explanation<'_>) -> Vec<Actor> {
     std::iter::once(Actor::World).chain(actors).collect()
 }
 
-fn lane(actor: Actor) -> (String, u8, Value) {
+fn track(actor: Actor) -> (String, u8, Value) {
     let (sort, id) = match actor {
         Actor::World => (0, 0),
         Actor::Node(id) => (1, id.0),
@@ -131,12 +132,12 @@ fn drawn(events: &[Event], most: usize) -> Vec<&Event> {
 fn row(
     protocol: Option<Protocol>,
     event: &Event,
-    lane_of: &BTreeMap<Actor, usize>,
+    track_of: &BTreeMap<Actor, usize>,
     kinds: &mut Vec<&'static str>,
 ) -> Value {
-    let node = |id: &quorate_types::NodeId| lane_of[&Actor::Node(*id)];
+    let node = |id: &quorate_types::NodeId| track_of[&Actor::Node(*id)];
     let at = number(event.at.0);
-    let lane = lane_of[&event.actor];
+    let track = track_of[&event.actor];
 
     match &event.what {
         EventKind::Sent { message, to, kind, term, description } => {
@@ -146,7 +147,7 @@ fn row(
             });
             json!([
                 at,
-                lane,
+                track,
                 0,
                 number(*message),
                 node(to),
@@ -156,9 +157,9 @@ fn row(
             ])
         }
         EventKind::Delivered { message, from } => {
-            json!([at, lane, 1, number(*message), node(from)])
+            json!([at, track, 1, number(*message), node(from)])
         }
-        EventKind::Lost { message, why } => json!([at, lane, 2, number(*message), why]),
+        EventKind::Lost { message, why } => json!([at, track, 2, number(*message), why]),
 
         EventKind::Became { role, term, leader } => {
             let role = match role {
@@ -170,22 +171,24 @@ fn row(
             };
             let term = protocol
                 .map_or_else(|| number(term.0), |protocol| json!(protocol.leadership(term.0)));
-            json!([at, lane, 3, role, term, leader.map(|id| number(id.0))])
+            json!([at, track, 3, role, term, leader.map(|id| number(id.0))])
         }
-        EventKind::Persisted { last } => json!([at, lane, 4, number(last.0)]),
-        EventKind::Applied { index, term } => json!([at, lane, 5, number(index.0), number(term.0)]),
-        EventKind::Installed { index } => json!([at, lane, 6, number(index.0)]),
-        EventKind::Started { description } => json!([at, lane, 7, shortened(description)]),
-        EventKind::Crashed { how } => json!([at, lane, 8, how]),
-        EventKind::Refused { description } => json!([at, lane, 9, shortened(description)]),
+        EventKind::Persisted { last } => json!([at, track, 4, number(last.0)]),
+        EventKind::Applied { index, term } => {
+            json!([at, track, 5, number(index.0), number(term.0)])
+        }
+        EventKind::Installed { index } => json!([at, track, 6, number(index.0)]),
+        EventKind::Started { description } => json!([at, track, 7, shortened(description)]),
+        EventKind::Crashed { how } => json!([at, track, 8, how]),
+        EventKind::Refused { description } => json!([at, track, 9, shortened(description)]),
 
         EventKind::FaultBegan { fault, description } => {
-            json!([at, lane, 10, fault, shortened(description)])
+            json!([at, track, 10, fault, shortened(description)])
         }
-        EventKind::FaultEnded { fault } => json!([at, lane, 11, fault]),
+        EventKind::FaultEnded { fault } => json!([at, track, 11, fault]),
 
         EventKind::Invoked { operation, description } => {
-            json!([at, lane, 12, operation, shortened(description)])
+            json!([at, track, 12, operation, shortened(description)])
         }
         EventKind::Returned { operation, outcome, description } => {
             let outcome = match outcome {
@@ -193,16 +196,16 @@ fn row(
                 CallOutcome::Failed => 1,
                 CallOutcome::Unknown => 2,
             };
-            json!([at, lane, 13, operation, outcome, shortened(description)])
+            json!([at, track, 13, operation, outcome, shortened(description)])
         }
-        EventKind::Note { description } => json!([at, lane, 14, shortened(description)]),
-        EventKind::Lied { description, .. } => json!([at, lane, 15, shortened(description)]),
+        EventKind::Note { description } => json!([at, track, 14, shortened(description)]),
+        EventKind::Lied { description, .. } => json!([at, track, 15, shortened(description)]),
     }
 }
 
 /// The faults with the nodes that they affected. For faults of "the leader", earlier events show
 /// which node that was.
-fn bands(story: &Explanation<'_>, lane_of: &BTreeMap<Actor, usize>, end: Time) -> Vec<Band> {
+fn bands(story: &Explanation<'_>, track_of: &BTreeMap<Actor, usize>, end: Time) -> Vec<Band> {
     let mut bands: Vec<Band> = Vec::new();
     let mut leading: BTreeMap<Actor, u64> = BTreeMap::new();
 
@@ -238,7 +241,10 @@ fn bands(story: &Explanation<'_>, lane_of: &BTreeMap<Actor, usize>, end: Time) -
                             Time(event.at.0.saturating_add(fault.for_us.saturating_mul(1000)));
                         number(lasts.min(end).0)
                     }),
-                    lanes: struck.iter().filter_map(|actor| lane_of.get(actor).copied()).collect(),
+                    tracks: struck
+                        .iter()
+                        .filter_map(|actor| track_of.get(actor).copied())
+                        .collect(),
                 });
             }
             EventKind::FaultEnded { fault } => {

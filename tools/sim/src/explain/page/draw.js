@@ -3,12 +3,12 @@
   const GUTTER = 78, RULER = 24, FLAG = 18, FLAGS = 4, SAYS = 24, BAND = 20, CALL = 26, OVERVIEW = 40;
   const SMALL = "10px ui-monospace, SFMono-Regular, Menlo, Consolas, monospace";
   const BOLD = "600 12px system-ui, sans-serif";
-  const canvas = $("lanes"), stage = $("stage"), overview = $("overview");
+  const canvas = $("tracks"), stage = $("stage"), overview = $("overview");
   const pen = canvas.getContext("2d"), overviewPen = overview.getContext("2d");
   let width = 800, height = 400, from = 0, scale = 1e-4, colours = {}, hatches = {}, charWidth = 6.6;
   let chosen = null, hovered = null; // {at}: index of an event; {fault}: one of `faults`.
   let seen = []; // The lines in the last frame.
-  let flags = []; // The labels in the lane of faults in the last frame.
+  let flags = []; // The labels in the track of faults in the last frame.
 
   const pixel = (t) => GUTTER + (t - from) * scale;
   const timeAt = (px) => from + (px - GUTTER) / scale;
@@ -47,19 +47,19 @@
   const colourName = data.kinds.map((kind) => "k-" + (words ? protocolColour(kind) : (KINDS.find(([name]) => name.test(kind)) || [null, "other"])[1]));
   const ROLE_COLOURS = { "follower": "follower", "pre-candidate": "pre", "candidate": "candidate", "leader": "leader", "learner": "learner", "down": "down" };
 
-  /** Gives clients narrow lanes, and divides the remaining height among the nodes. */
+  /** Gives clients narrow tracks, and divides the remaining height among the nodes. */
   function arrange() {
     width = Math.max(stage.clientWidth, 300);
     const available = Math.max(stage.clientHeight, 240);
-    const nodes = lanes.filter((lane) => lane.sort === 1).length, clients = lanes.filter((lane) => lane.sort === 2).length;
+    const nodes = tracks.filter((track) => track.sort === 1).length, clients = tracks.filter((track) => track.sort === 2).length;
     const top = RULER + (faults.length + notes.length ? FLAGS * FLAG + 4 : 4) + (broken === null ? 0 : SAYS);
     const each = Math.min(Math.max((available - top - clients * CALL - 8) / Math.max(nodes, 1), 62), 150);
     let y = RULER;
-    for (const lane of lanes) {
-      lane.top = y;
-      lane.height = lane.sort === 0 ? top - RULER : lane.sort === 1 ? each : CALL;
-      lane.y = y + lane.height / 2;
-      y += lane.height;
+    for (const track of tracks) {
+      track.top = y;
+      track.height = track.sort === 0 ? top - RULER : track.sort === 1 ? each : CALL;
+      track.y = y + track.height / 2;
+      y += track.height;
     }
     height = Math.max(y + 8, available);
     sizeCanvas(canvas, width, height);
@@ -97,15 +97,15 @@
     drawRuler();
     drawFaults();
     seen = visible();
-    // Few lines are drawn above the lanes. Many would hide them, and are drawn below.
-    const crowded = seen.length / plotWidth() > 0.35, nodes = lanes.filter((lane) => lane.sort === 1);
+    // Few lines are drawn above the tracks. Many would hide them, and are drawn below.
+    const crowded = seen.length / plotWidth() > 0.35, nodes = tracks.filter((track) => track.sort === 1);
     if (crowded) drawLines();
     nodes.forEach(drawBand);
     if (!crowded) drawLines();
     drawLabels();
     nodes.forEach(drawNode);
-    for (const lane of lanes) if (lane.sort === 2) drawCalls(lane);
-    for (const lane of lanes) drawMarks(lane);
+    for (const track of tracks) if (track.sort === 2) drawCalls(track);
+    for (const track of tracks) drawMarks(track);
     drawViolation();
     drawPointed();
     pen.restore();
@@ -116,13 +116,13 @@
 
   function drawGutter() {
     pen.textAlign = "right";
-    for (const lane of lanes) {
-      if (lane.sort === 0 && !(faults.length + notes.length)) continue;
-      pen.font = lane.sort === 1 ? BOLD : FONT;
-      pen.fillStyle = lane.lies ? colours.bad : lane.sort === 1 ? colours.ink : colours.faint;
-      const text = lane.sort === 0 ? "faults" : lane.name;
-      pen.fillText(text.length > 11 ? text.slice(0, 10) + "…" : text, GUTTER - 8, lane.sort === 0 ? lane.top + FLAG / 2 + 3 : lane.y);
-      if (lane.lies) pen.fillText("liar", GUTTER - 8, lane.y + 14);
+    for (const track of tracks) {
+      if (track.sort === 0 && !(faults.length + notes.length)) continue;
+      pen.font = track.sort === 1 ? BOLD : FONT;
+      pen.fillStyle = track.lies ? colours.bad : track.sort === 1 ? colours.ink : colours.faint;
+      const text = track.sort === 0 ? "faults" : track.name;
+      pen.fillText(text.length > 11 ? text.slice(0, 10) + "…" : text, GUTTER - 8, track.sort === 0 ? track.top + FLAG / 2 + 3 : track.y);
+      if (track.lies) pen.fillText("liar", GUTTER - 8, track.y + 14);
     }
     pen.fillStyle = colours.line;
     pen.fillRect(GUTTER - 1, 0, 1, height);
@@ -147,13 +147,13 @@
       pen.fillText(text, Math.max(x, GUTTER + 4 + (text.length * charWidth) / 2), RULER / 2 - 1);
     }
     pen.textAlign = "left";
-    for (const lane of lanes) {
-      if (lane.sort !== 2) continue;
+    for (const track of tracks) {
+      if (track.sort !== 2) continue;
       pen.fillStyle = colours.stripe;
-      if (lane.at % 2) pen.fillRect(GUTTER, lane.top, width, lane.height);
+      if (track.at % 2) pen.fillRect(GUTTER, track.top, width, track.height);
     }
     pen.fillStyle = colours.line;
-    for (const lane of lanes) if (lane.sort === 0 || lane.sort === 2) pen.fillRect(GUTTER, lane.sort === 0 ? lane.top + lane.height : lane.top, width, 1);
+    for (const track of tracks) if (track.sort === 0 || track.sort === 2) pen.fillRect(GUTTER, track.sort === 0 ? track.top + track.height : track.top, width, 1);
   }
 
   function drawFaults() {
@@ -164,14 +164,14 @@
       if (right < GUTTER || fault.from > until) continue;
       wanted.push({ fault, left, right, text: fault.description });
       const clipped = [Math.max(left, GUTTER), Math.min(right, width + 1)];
-      for (const lane of fault.lanes.length ? fault.lanes.map((at) => lanes[at]) : lanes.filter((lane) => lane.sort === 1)) {
-        const high = Math.min(lane.height - 8, 64);
-        pen.globalAlpha = fault.lanes.length ? 0.13 : 0.06;
+      for (const track of fault.tracks.length ? fault.tracks.map((at) => tracks[at]) : tracks.filter((track) => track.sort === 1)) {
+        const high = Math.min(track.height - 8, 64);
+        pen.globalAlpha = fault.tracks.length ? 0.13 : 0.06;
         pen.fillStyle = colours.fault;
-        pen.fillRect(clipped[0], lane.y - high / 2, clipped[1] - clipped[0], high);
-        pen.globalAlpha = fault.lanes.length ? 0.55 : 0.2;
-        pen.fillRect(left, lane.y - high / 2, 1, high);
-        if (fault.until !== null) pen.fillRect(right, lane.y - high / 2, 1, high);
+        pen.fillRect(clipped[0], track.y - high / 2, clipped[1] - clipped[0], high);
+        pen.globalAlpha = fault.tracks.length ? 0.55 : 0.2;
+        pen.fillRect(left, track.y - high / 2, 1, high);
+        if (fault.until !== null) pen.fillRect(right, track.y - high / 2, 1, high);
         pen.globalAlpha = 1;
       }
     }
@@ -186,7 +186,7 @@
   function drawFlags(wanted) {
     flags = [];
     const ends = new Array(FLAGS).fill(-1);
-    const top = lanes[0].top + 3;
+    const top = tracks[0].top + 3;
     wanted.sort((a, b) => a.left - b.left);
     for (const flag of wanted) {
       const left = Math.max(flag.left, GUTTER), right = Math.min(flag.right, width);
@@ -214,7 +214,7 @@
   // ---- messages ----
 
   const yAt = (line, way) => {
-    const a = lanes[line.from], b = lanes[line.to], down = b.y >= a.y ? 1 : -1;
+    const a = tracks[line.from], b = tracks[line.to], down = b.y >= a.y ? 1 : -1;
     const start = a.y + (down * BAND) / 2, stop = b.y - (down * BAND) / 2;
     return start + (stop - start) * way;
   };

@@ -97,7 +97,7 @@
     const rows = [];
     const add = (key, text) => { if (text !== null && text !== undefined && text !== "") rows.push([key, String(text)]); };
     if (item.fault) {
-      const { fault, name: sort, description, from, until, lanes: struck } = item.fault;
+      const { fault, name: sort, description, from, until, tracks: struck } = item.fault;
       add("fault", `${fault}${sort ? ", " + sort : ""}`);
       add("description", description);
       add("begins", stamp(from));
@@ -106,9 +106,9 @@
       add("affects", struck.map(name).join(", ") || "the whole network");
       return rows;
     }
-    const event = events[item.at], [t, lane, what] = event;
+    const event = events[item.at], [t, track, what] = event;
     add("time", stamp(t, 6));
-    add("at", name(lane));
+    add("at", name(track));
     const message = what <= LOST ? messages.get(event[3]) : null;
     const call = what === INVOKED || what === RETURNED ? calls.get(event[3]) : null;
     if (message) messageDetails(message, add);
@@ -118,9 +118,9 @@
       add("from", stamp(call.t));
       if (call.ended !== null) { add("until", stamp(call.until)); add("took", lasted(call.until - call.t)); }
     } else add("event", describeEvent(event));
-    const period = lanes[lane].periods?.find((one) => one.at === item.at);
+    const period = tracks[track].periods?.find((one) => one.at === item.at);
     if (period) { add("until", stamp(period.until)); add("lasts", lasted(period.until - period.t)); }
-    const state = lanes[lane].sort === 1 && !period ? stateAt(lanes[lane], t) : null;
+    const state = tracks[track].sort === 1 && !period ? stateAt(tracks[track], t) : null;
     if (state) add("role", roleName(state.role) + (state.term === null ? "" : ` (${TERM} ${state.term})`));
     const during = faults.filter((fault) => fault.from <= t && (fault.until === null ? fault.from === t : fault.until >= t));
     for (const fault of during.slice(0, 4)) add("under fault", fault.description);
@@ -138,7 +138,7 @@
     }
     if (!message.ends.length) add("arrived", "not before the end of the run");
   }
-  const stateAt = (lane, t) => lane.periods[Math.max(firstAt(lane.periods, t + 1) - 1, 0)];
+  const stateAt = (track, t) => track.periods[Math.max(firstAt(track.periods, t + 1) - 1, 0)];
 
   function showDetail() {
     const item = hovered || chosen, box = $("detail");

@@ -1,20 +1,20 @@
-  // ---- content of the lanes ----
+  // ---- content of the tracks ----
 
   /** The visible periods, with their start and end in pixels. */
-  function seenPeriods(lane) {
+  function seenPeriods(track) {
     const until = shownUntil(), found = [];
-    for (let at = Math.max(firstAt(lane.periods, from) - 1, 0); at < lane.periods.length && lane.periods[at].t <= until; at++) {
-      const period = lane.periods[at], left = Math.max(pixel(period.t), GUTTER - 1), right = Math.min(pixel(period.until), width + 1);
-      if (right >= GUTTER) found.push({ period, before: lane.periods[at - 1], left, right });
+    for (let at = Math.max(firstAt(track.periods, from) - 1, 0); at < track.periods.length && track.periods[at].t <= until; at++) {
+      const period = track.periods[at], left = Math.max(pixel(period.t), GUTTER - 1), right = Math.min(pixel(period.until), width + 1);
+      if (right >= GUTTER) found.push({ period, before: track.periods[at - 1], left, right });
     }
     return found;
   }
 
-  function drawBand(lane) {
-    const top = lane.y - BAND / 2;
+  function drawBand(track) {
+    const top = track.y - BAND / 2;
     pen.fillStyle = colours.card;
     pen.fillRect(GUTTER, top, pixel(end) - GUTTER, BAND);
-    for (const { period, left, right } of seenPeriods(lane)) {
+    for (const { period, left, right } of seenPeriods(track)) {
       const wide = Math.max(right - left, 1), down = period.role === "down";
       pen.fillStyle = down ? hatches.down : colours[ROLE_COLOURS[period.role]];
       pen.fillRect(left, top, wide, BAND);
@@ -28,7 +28,7 @@
     pen.strokeStyle = colours.line;
     pen.lineWidth = 1;
     pen.strokeRect(GUTTER - 2, top - 0.5, Math.min(pixel(end), width + 4) - GUTTER + 2, BAND + 1);
-    for (const fault of lane.paused) {
+    for (const fault of track.paused) {
       const left = Math.max(pixel(fault.from), GUTTER), right = Math.min(fault.until === null ? pixel(fault.from) + 2 : pixel(fault.until), width);
       if (right <= left) continue;
       pen.globalAlpha = 0.35;
@@ -38,13 +38,13 @@
     }
   }
 
-  function drawNode(lane) {
-    const top = lane.y - BAND / 2;
-    if (!hidden.has("persisted")) drawTicks(lane.persisted, top, -1, colours.persisted);
-    if (!hidden.has("applied")) drawTicks(lane.applied, top + BAND, 1, colours.applied);
+  function drawNode(track) {
+    const top = track.y - BAND / 2;
+    if (!hidden.has("persisted")) drawTicks(track.persisted, top, -1, colours.persisted);
+    if (!hidden.has("applied")) drawTicks(track.applied, top + BAND, 1, colours.applied);
     let labelled = -1e9;
-    for (const { period, before, left, right } of seenPeriods(lane)) {
-      drawPeriodName(lane, period, left, right);
+    for (const { period, before, left, right } of seenPeriods(track)) {
+      drawPeriodName(track, period, left, right);
       const isNew = period.term !== null && (!before || before.term !== period.term);
       if (!isNew || left < GUTTER || left <= labelled) continue;
       const text = `${TERM} ${period.term}`;
@@ -55,14 +55,14 @@
       pen.font = FONT;
       labelled = left + text.length * 6.1 + 6;
     }
-    for (const fault of lane.paused) {
+    for (const fault of track.paused) {
       const left = Math.max(pixel(fault.from), GUTTER), right = Math.min(fault.until === null ? left : pixel(fault.until), width);
-      if (right - left > 110) badge("paused", right - 32, lane.y);
+      if (right - left > 110) badge("paused", right - 32, track.y);
     }
   }
-  function drawPeriodName(lane, period, left, right) {
+  function drawPeriodName(track, period, left, right) {
     // Leave space for a mark at the start.
-    const start = Math.max(left, GUTTER) + (nearest(lane.marks, left, 10) ? 18 : 6), space = Math.min(right, width) - start - 4;
+    const start = Math.max(left, GUTTER) + (nearest(track.marks, left, 10) ? 18 : 6), space = Math.min(right, width) - start - 4;
     if (space < 14) return;
     const down = period.role === "down";
     const role = roleName(period.role), full = `${role} · ${TERM} ${period.term}`;
@@ -72,9 +72,9 @@
     if (!text) return;
     // Fill the background of the text, because message lines may cross it.
     pen.fillStyle = down ? colours.card : colours[ROLE_COLOURS[period.role]];
-    pen.fillRect(start - 3, lane.y - 7, text.length * charWidth + 6, 14);
+    pen.fillRect(start - 3, track.y - 7, text.length * charWidth + 6, 14);
     pen.fillStyle = period.role === "leader" ? colours["on-leader"] : colours.ink;
-    pen.fillText(text, start, lane.y + 0.5);
+    pen.fillText(text, start, track.y + 0.5);
   }
   function badge(text, x, y) {
     const wide = text.length * charWidth + 8;
@@ -109,10 +109,10 @@
     pen.font = FONT;
   }
 
-  function drawCalls(lane) {
-    const until = shownUntil(), y = lane.top + 4, high = lane.height - 8;
+  function drawCalls(track) {
+    const until = shownUntil(), y = track.top + 4, high = track.height - 8;
     let covered = -1;
-    for (const call of lane.calls) {
+    for (const call of track.calls) {
       if (call.until < from || call.t > until) continue;
       const left = pixel(call.t), right = Math.max(pixel(call.until), left + 2), wide = right - left;
       if (right < covered + 0.7) continue;
@@ -140,19 +140,19 @@
       if (text) {
         if (kind === "fail") { pen.fillStyle = colours.fail; pen.fillRect(start - 2, y + 3, text.length * charWidth + 4, high - 6); }
         pen.fillStyle = colours.ink;
-        pen.fillText(text, start, lane.y + 0.5);
+        pen.fillText(text, start, track.y + 0.5);
       }
       pen.globalAlpha = 1;
     }
   }
 
-  function drawMarks(lane) {
+  function drawMarks(track) {
     const until = shownUntil();
-    for (const { t, at, what } of lane.marks) {
+    for (const { t, at, what } of track.marks) {
       if (t < from || t > until) continue;
       if (matching !== null && !matching[at]) continue;
       if (what === LIED && hidden.has("lies")) continue;
-      const x = pixel(t), y = lane.y;
+      const x = pixel(t), y = track.y;
       pen.lineWidth = 3;
       pen.beginPath();
       // Lies are frequent. Their marks are small and at the upper edge, so that they do not hide the role.
@@ -197,7 +197,7 @@
     const wide = pen.measureText(text).width + 14;
     // Below the faults, on the side with more space.
     const left = x + wide < width ? x : x - wide;
-    const y = lanes[0].top + lanes[0].height - SAYS + 2;
+    const y = tracks[0].top + tracks[0].height - SAYS + 2;
     pen.fillRect(left, y, wide, 20);
     pen.fillStyle = colours.on;
     pen.fillText(text, left + 7, y + 10.5);
@@ -217,7 +217,7 @@
       }
       const event = events[item.at];
       if (!event) continue;
-      const [t, laneAt, what] = event, lane = lanes[laneAt], x = pixel(t);
+      const [t, trackAt, what] = event, track = tracks[trackAt], x = pixel(t);
       const message = what <= LOST ? messages.get(event[3]) : null;
       if (message) for (const line of lines.filter((one) => one.message === message)) {
         if (line.from === line.to) continue;
@@ -228,13 +228,13 @@
         pen.stroke();
       }
       const call = what === INVOKED || what === RETURNED ? calls.get(event[3]) : null;
-      if (call) pen.strokeRect(pixel(call.t) - 1, lane.top + 3, Math.max(pixel(call.until) - pixel(call.t), 2) + 2, lane.height - 6);
-      else if (lane.sort === 0) { pen.beginPath(); pen.moveTo(x, lane.top); pen.lineTo(x, lane.top + lane.height); pen.stroke(); }
+      if (call) pen.strokeRect(pixel(call.t) - 1, track.top + 3, Math.max(pixel(call.until) - pixel(call.t), 2) + 2, track.height - 6);
+      else if (track.sort === 0) { pen.beginPath(); pen.moveTo(x, track.top); pen.lineTo(x, track.top + track.height); pen.stroke(); }
       else {
         pen.lineWidth = 2.5;
         pen.beginPath();
-        if (what === PERSISTED || what === APPLIED) pen.arc(x, lane.y + (what === APPLIED ? 1 : -1) * (BAND / 2 + 3), 6, 0, 7);
-        else pen.arc(x, lane.y, what <= LOST ? 5 : 11, 0, 7);
+        if (what === PERSISTED || what === APPLIED) pen.arc(x, track.y + (what === APPLIED ? 1 : -1) * (BAND / 2 + 3), 6, 0, 7);
+        else pen.arc(x, track.y, what <= LOST ? 5 : 11, 0, 7);
         pen.stroke();
       }
     }
@@ -243,7 +243,7 @@
   // ---- overview of the whole run ----
 
   function drawOverview() {
-    const brush = overviewPen, nodes = lanes.filter((lane) => lane.sort === 1), each = (OVERVIEW - 8) / Math.max(nodes.length, 1);
+    const brush = overviewPen, nodes = tracks.filter((track) => track.sort === 1), each = (OVERVIEW - 8) / Math.max(nodes.length, 1);
     const place = (t) => GUTTER + (t / (end * 1.02)) * plotWidth();
     brush.clearRect(0, 0, width, OVERVIEW);
     brush.fillStyle = colours.faint;
@@ -251,8 +251,8 @@
     brush.textAlign = "right";
     brush.textBaseline = "middle";
     brush.fillText("whole run", GUTTER - 8, OVERVIEW / 2);
-    nodes.forEach((lane, row) => {
-      for (const period of lane.periods) {
+    nodes.forEach((track, row) => {
+      for (const period of track.periods) {
         brush.fillStyle = colours[ROLE_COLOURS[period.role]];
         if (period.role === "down") brush.fillStyle = colours["down-edge"];
         brush.fillRect(place(period.t), 4 + row * each, Math.max(place(period.until) - place(period.t), 1), Math.max(each - 1, 1));

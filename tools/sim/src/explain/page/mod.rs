@@ -1,7 +1,7 @@
 //! Shows a run as an HTML page.
 //!
 //! **Idea:** the page is a single file. It shows the violation as text, and a timeline with one
-//! lane for each node and client.
+//! track for each node and client.
 
 mod data;
 

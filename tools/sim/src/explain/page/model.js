@@ -1,5 +1,5 @@
 // Draws the run in the element `data`. `mod.rs` joins them to one script, after `canvas.js`: `model.js` derives messages, roles and calls from the events,
-// `draw.js` draws the lanes, `marks.js` their content, `view.js` handles pointer and keyboard events, and `list.js` contains the event
+// `draw.js` draws the tracks, `marks.js` their content, `view.js` handles pointer and keyboard events, and `list.js` contains the event
 // list and the details. Each frame draws only the visible part, so its cost does not depend on the length of the run.
 (() => {
   const data = JSON.parse(document.getElementById("data").textContent);
@@ -14,7 +14,7 @@
   const OUTCOMES = ["ok", "fail", "info"];
   const HOW = ["is done", "failed", "may have been done"];
 
-  const lanes = data.lanes.map(([name, sort, id], at) => ({
+  const tracks = data.tracks.map(([name, sort, id], at) => ({
     at, name, sort, id, lies: sort === 1 && data.liars.includes(id), periods: [], calls: [], persisted: [], applied: [], marks: [], top: 0, y: 0, height: 0,
   }));
   const events = data.events;
@@ -27,15 +27,15 @@
   const faults = data.faults.map((fault) => ({
     ...fault, from: Number(fault.from), until: fault.until === null ? null : Number(fault.until),
   }));
-  const leaderLane = (id) => lanes.find((lane) => lane.sort === 1 && lane.id === id);
+  const leaderTrack = (id) => tracks.find((track) => track.sort === 1 && track.id === id);
 
   // ---- messages: one line per arrival or loss, or for a message still in transit ----
 
   const messages = new Map(), lines = [];
   const WHOLE = 0, AGAIN = 1, GONE = 2, UNDERWAY = 3;
   events.forEach((event, at) => {
-    const [t, lane, what, id] = event;
-    if (what === SENT) messages.set(id, { id, at, t, from: lane, to: event[4], kind: event[5], term: event[6], description: event[7], ends: [] });
+    const [t, track, what, id] = event;
+    if (what === SENT) messages.set(id, { id, at, t, from: track, to: event[4], kind: event[5], term: event[6], description: event[7], ends: [] });
     else if (what === DELIVERED || what === LOST) messages.get(id)?.ends.push({ at, t, lost: what === LOST, why: event[4] });
   });
   const typical = (() => {
@@ -68,43 +68,43 @@
 
   const calls = new Map();
   events.forEach((event, at) => {
-    const [t, laneAt, what] = event, lane = lanes[laneAt];
+    const [t, trackAt, what] = event, track = tracks[trackAt];
     const begin = (role, term, leader) => {
-      const last = lane.periods.at(-1);
+      const last = track.periods.at(-1);
       if (last) last.until = t;
-      lane.periods.push({ t, until: end, role, term, leader, at });
+      track.periods.push({ t, until: end, role, term, leader, at });
     };
     if (what === BECAME) begin(ROLES[event[3]], event[4], event[5]);
     else if (what === STARTED) begin("follower", null, null);
     else if (what === CRASHED || what === REFUSED) begin("down", null, null);
-    else if (what === PERSISTED) lane.persisted.push({ t, at, index: event[3] });
-    else if (what === APPLIED) lane.applied.push({ t, at, index: event[3] });
+    else if (what === PERSISTED) track.persisted.push({ t, at, index: event[3] });
+    else if (what === APPLIED) track.applied.push({ t, at, index: event[3] });
     else if (what === INVOKED) {
-      const call = { id: event[3], lane: laneAt, t, until: end, outcome: null, description: event[4], result: "", at, ended: null };
+      const call = { id: event[3], track: trackAt, t, until: end, outcome: null, description: event[4], result: "", at, ended: null };
       calls.set(call.id, call);
-      lane.calls.push(call);
+      track.calls.push(call);
     } else if (what === RETURNED) {
       const call = calls.get(event[3]);
       if (call && call.ended === null) Object.assign(call, { until: t, outcome: event[4], result: event[5], ended: at });
     }
-    if ([INSTALLED, STARTED, CRASHED, REFUSED, LIED].includes(what) || (what === NOTE && lane.sort > 0)) lane.marks.push({ t, at, what });
+    if ([INSTALLED, STARTED, CRASHED, REFUSED, LIED].includes(what) || (what === NOTE && track.sort > 0)) track.marks.push({ t, at, what });
   });
-  for (const lane of lanes) {
-    if (lane.sort !== 1) continue;
-    const first = lane.periods[0];
+  for (const track of tracks) {
+    if (track.sort !== 1) continue;
+    const first = track.periods[0];
     const until = first ? first.t : end;
     // Before the first known period: down if that begins with a start, otherwise running.
-    if (until > 0) lane.periods.unshift({ t: 0, until, role: first && events[first.at][2] === STARTED ? "down" : "follower", term: null, leader: null, at: first ? first.at : -1 });
-    lane.paused = faults.filter((fault) => fault.name === "pause" && fault.lanes.includes(lane.at));
+    if (until > 0) track.periods.unshift({ t: 0, until, role: first && events[first.at][2] === STARTED ? "down" : "follower", term: null, leader: null, at: first ? first.at : -1 });
+    track.paused = faults.filter((fault) => fault.name === "pause" && fault.tracks.includes(track.at));
   }
-  const notes = events.map((event, at) => ({ t: event[0], at, event })).filter(({ event }) => event[2] === NOTE && lanes[event[1]].sort === 0);
+  const notes = events.map((event, at) => ({ t: event[0], at, event })).filter(({ event }) => event[2] === NOTE && tracks[event[1]].sort === 0);
 
   // ---- texts ----
 
   const grouped = (number) => String(number).replace(/\B(?=(\d{3})+(?!\d))/g, " ");
   const stamp = (t, digits = 3) => (t / 1e6).toFixed(digits) + " ms";
   const lasted = (t) => (t < 1e6 ? Math.round(t / 1e3) + " µs" : (t / 1e6).toFixed(t < 1e7 ? 2 : 1) + " ms");
-  const name = (lane) => lanes[lane].name;
+  const name = (track) => tracks[track].name;
   const kindOf = (message) => data.kinds[message.kind];
   const about = (message) => `${kindOf(message)}${inTerm(message.term)}${message.description ? " " + message.description : ""}`;
 
@@ -158,7 +158,7 @@
     const event = events[at];
     if (key === "kind") return kindName(event).toLowerCase().startsWith(word);
     if (!key) return haystack(at).includes(word);
-    const is = (lane) => lanes[lane].sort === (key === "node" ? 1 : 2) && String(lanes[lane].id) === word;
+    const is = (track) => tracks[track].sort === (key === "node" ? 1 : 2) && String(tracks[track].id) === word;
     const message = event[2] <= LOST ? messages.get(event[3]) : null;
     return is(event[1]) || (message ? is(message.from) || is(message.to) : false);
   }

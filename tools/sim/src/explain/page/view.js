@@ -21,7 +21,7 @@
   function toViolation() {
     if (broken === null) { toFaults(); return; }
     const at = firstAt(events, broken + 1, timeOfEvent);
-    const nodes = lanes.filter((lane) => lane.sort === 1).length;
+    const nodes = tracks.filter((track) => track.sort === 1).length;
     const first = events[Math.max(at - 26 * Math.max(nodes, 2), 0)];
     // Show at least a few rounds of messages, but not much more even if little happened.
     const span = Math.min(Math.max(first ? broken - first[0] : end, typical * 6), typical * 30);
@@ -29,12 +29,12 @@
     from = broken - span;
     later();
   }
-  function bring(t, laneAt) {
+  function bring(t, trackAt) {
     const x = pixel(t);
     if (x < GUTTER + 20 || x > width - 20) from = t - plotWidth() / 2 / scale;
-    const lane = lanes[laneAt];
-    if (lane.top < stage.scrollTop) stage.scrollTop = lane.top;
-    if (lane.top + lane.height > stage.scrollTop + stage.clientHeight) stage.scrollTop = lane.top + lane.height - stage.clientHeight;
+    const track = tracks[trackAt];
+    if (track.top < stage.scrollTop) stage.scrollTop = track.top;
+    if (track.top + track.height > stage.scrollTop + stage.clientHeight) stage.scrollTop = track.top + track.height - stage.clientHeight;
     later();
   }
 
@@ -44,18 +44,18 @@
     if (px < GUTTER) return null;
     const flag = flags.find((one) => px >= one.left - 2 && px <= one.right && py >= one.top && py <= one.bottom);
     if (flag) return flag.fault ? { fault: flag.fault } : { at: flag.at };
-    const lane = lanes.find((one) => py >= one.top && py < one.top + one.height);
-    if (!lane) return null;
-    const mark = nearest(lane.marks, px, 8);
-    if (mark && Math.abs(py - lane.y) < (mark.what === LIED ? 15 : 10)) return { at: mark.at };
-    if (lane.sort === 2) return callUnder(lane, px);
-    if (lane.sort === 1) {
-      const off = py - lane.y, edge = BAND / 2;
-      const tick = off < -edge + 2 && off > -edge - 9 && !hidden.has("persisted") ? nearest(lane.persisted, px, 3)
-        : off > edge - 2 && off < edge + 9 && !hidden.has("applied") ? nearest(lane.applied, px, 3) : null;
+    const track = tracks.find((one) => py >= one.top && py < one.top + one.height);
+    if (!track) return null;
+    const mark = nearest(track.marks, px, 8);
+    if (mark && Math.abs(py - track.y) < (mark.what === LIED ? 15 : 10)) return { at: mark.at };
+    if (track.sort === 2) return callUnder(track, px);
+    if (track.sort === 1) {
+      const off = py - track.y, edge = BAND / 2;
+      const tick = off < -edge + 2 && off > -edge - 9 && !hidden.has("persisted") ? nearest(track.persisted, px, 3)
+        : off > edge - 2 && off < edge + 9 && !hidden.has("applied") ? nearest(track.applied, px, 3) : null;
       if (tick) return { at: tick.at };
       if (Math.abs(off) <= edge) {
-        const t = timeAt(px), period = lane.periods[Math.max(firstAt(lane.periods, t) - 1, 0)];
+        const t = timeAt(px), period = track.periods[Math.max(firstAt(track.periods, t) - 1, 0)];
         return period && period.at >= 0 ? { at: period.at } : null;
       }
     }
@@ -69,9 +69,9 @@
     }
     return best;
   }
-  function callUnder(lane, px) {
+  function callUnder(track, px) {
     let best = null, gap = 4;
-    for (const call of lane.calls) {
+    for (const call of track.calls) {
       const away = Math.max(pixel(call.t) - px, px - Math.max(pixel(call.until), pixel(call.t) + 2), 0);
       if (away < gap) { best = call; gap = away; }
     }
@@ -165,7 +165,7 @@
     const counts = new Map(data.kinds.map((kind) => [kind, 0]));
     for (const message of messages.values()) counts.set(kindOf(message), counts.get(kindOf(message)) + 1);
     const rows = data.kinds.map((kind, at) => [kind, colourName[at], counts.get(kind), "kind"]);
-    const ticks = (what) => lanes.reduce((sum, lane) => sum + lane[what].length, 0);
+    const ticks = (what) => tracks.reduce((sum, track) => sum + track[what].length, 0);
     if (!words) rows.push(["persisted", "persisted", ticks("persisted"), "tick"]);
     rows.push(["applied", "applied", ticks("applied"), "tick"]);
     if (data.liars.length) rows.push(["lies", "bad", events.filter((event) => event[2] === LIED).length, "lie"]);
