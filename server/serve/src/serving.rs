@@ -269,18 +269,8 @@ async fn fatal_failure(
     name: String,
     mut failure: watch::Receiver<Option<NodeFailure>>,
 ) -> Option<String> {
-    // A node whose log failed still serves reads, so that failure does not end the process.
-    let is_fatal = |failure: &Option<NodeFailure>| {
-        matches!(
-            failure,
-            Some(
-                NodeFailure::Machine { .. }
-                    | NodeFailure::Panicked { .. }
-                    | NodeFailure::Restart { .. }
-                    | NodeFailure::Removed
-            )
-        )
-    };
+    let is_fatal =
+        |failure: &Option<NodeFailure>| failure.as_ref().is_some_and(NodeFailure::stops_node);
     let failure = failure.wait_for(is_fatal).await.ok()?;
 
     match &*failure {

@@ -436,22 +436,15 @@ impl NodeShared {
     /// Records a failure, and wakes those that watch for one. Any thread may call this. It stops
     /// nothing itself.
     ///
-    /// Only the first failure counts, with two exceptions. The node keeps running after `Log` and
-    /// `Diverged`, so `Removed` replaces both. `Restart` replaces `Log`, to repair the log.
+    /// The first failure counts, unless the node survives it and a later one stops the node.
     pub fn fail(&self, failure: NodeFailure) {
         // The flag is set even if this failure does not count, so that the node does not record a
         // clean shutdown.
         let is_log = matches!(failure, NodeFailure::Log { .. } | NodeFailure::Panicked { .. });
         self.has_log_failed.fetch_or(is_log, Ordering::SeqCst);
+
         self.failure.send_if_modified(|known| {
-            let goes_on =
-                matches!(known, Some(NodeFailure::Log { .. } | NodeFailure::Diverged { .. }));
-            let is_repair = matches!(
-                (&*known, &failure),
-                (Some(NodeFailure::Log { .. }), NodeFailure::Restart { .. })
-            );
-            let is_news =
-                known.is_none() || is_repair || goes_on && matches!(failure, NodeFailure::Removed);
+            let is_news = known.as_ref().is_none_or(|known| failure.replaces(known));
             if is_news {
                 tracing::error!("{failure}");
                 *known = Some(failure);
@@ -498,4 +491,57 @@ pub enum NodeFailure {
     /// All other members were upgraded, and this one was not.
     #[error(transparent)]
     TooOld(TooOld),
+}
+
+impl NodeFailure {
+    /// Whether the node must stop. Otherwise, it continues with reduced function.
+    #[must_use]
+    pub fn stops_node(&self) -> bool {
+        match self {
+            NodeFailure::Log { .. } | NodeFailure::Diverged { .. } => false,
+            NodeFailure::Machine { .. }
+            | NodeFailure::Panicked { .. }
+            | NodeFailure::Removed
+            | NodeFailure::Restart { .. }
+            | NodeFailure::TooOld(_) => true,
+        }
+    }
+
+    /// Whether this failure counts instead of an `earlier` one. A failure that the node survives
+    /// must not hide one that stops it.
+    fn replaces(&self, earlier: &NodeFailure) -> bool {
+        let is_exception = matches!(
+            (earlier, self),
+            // The tables share the disk with the log. The node serves reads until it has space.
+            (NodeFailure::Log { .. }, NodeFailure::Machine { .. })
+            // A repair could delete the only complete copy before an operator has saved it.
+            | (NodeFailure::Diverged { .. }, NodeFailure::Restart { .. } | NodeFailure::Machine { .. })
+        );
+        self.stops_node() && !earlier.stops_node() && !is_exception
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::NodeFailure;
+    use quorate_types::LogIndex;
+
+    #[test]
+    fn a_survivable_failure_does_not_hide_a_panic() {
+        let log = NodeFailure::Log { detail: "full".into() };
+        let diverged = NodeFailure::Diverged { keyspace: "a".into(), index: LogIndex(1) };
+        let machine = NodeFailure::Machine { keyspace: "a".into(), detail: "full".into() };
+        let restart = NodeFailure::Restart { reason: "damage".into() };
+        let panicked = NodeFailure::Panicked { part: "log" };
+
+        for earlier in [&log, &diverged] {
+            assert!(panicked.replaces(earlier));
+            assert!(NodeFailure::Removed.replaces(earlier));
+            assert!(!machine.replaces(earlier));
+            assert!(!earlier.replaces(&panicked));
+        }
+        assert!(restart.replaces(&log));
+        assert!(!restart.replaces(&diverged));
+        assert!(!restart.replaces(&panicked));
+    }
 }
