@@ -1,42 +1,16 @@
 //! Features that must work together with levels, tenants, backups and the protection of peers.
 
-use crate::harness::cluster::{Cluster, launcher, redis_as_root, steady};
+use crate::harness::cluster::{Cluster, launcher, steady};
 use crate::harness::process::{run, start, survey, wait_until};
+use crate::harness::redis::Redis;
 use crate::transfers::redis_files::{redis, send_request};
-use quorate_redis_oracle::{Connection, Server};
+use quorate_redis_oracle::Server;
 use quorate_resp::Protocol;
 
-/// A Redis client in one keyspace.
-struct Client(Connection);
-
-impl Client {
-    fn open(cluster: &Cluster, at: usize, first_command: &str) -> Client {
-        let mut client = Client(redis_as_root(cluster[at].addresses.redis_socket()));
-        client.until(first_command, "OK");
-        client
-    }
-
-    /// `~` stands for a space within an argument.
-    fn reply(&mut self, line: &str) -> String {
-        let arguments: Vec<_> = line.split(' ').map(|word| word.replace('~', " ").into()).collect();
-        format!("{:?}", self.0.send_request(&arguments))
-    }
-
-    #[track_caller]
-    fn check(&mut self, line: &str, expect: &str) {
-        let reply = self.reply(line);
-        assert!(reply.contains(expect), "{line}: {reply}");
-    }
-
-    fn until(&mut self, line: &str, expect: &str) {
-        wait_until(&format!("{line} gives {expect}"), || self.reply(line).contains(expect));
-    }
-
-    fn transaction(&mut self, line: &str) -> String {
-        self.check("MULTI", "OK");
-        self.check(line, "QUEUED");
-        self.reply("EXEC")
-    }
+fn transaction(client: &mut Redis, line: &str) -> String {
+    client.check("MULTI", "OK");
+    client.check(line, "QUEUED");
+    client.text("EXEC")
 }
 
 /// What a command prints that must fail.
@@ -51,20 +25,20 @@ fn refusal(cluster: &Cluster, line: &str) -> String {
 fn an_eventual_keyspace_watches_throttles_sorts_and_splits() {
     let cluster = Cluster::start(&steady());
     cluster.run("keyspace create carts --level eventual --data redis --replicas 2 --shards 2");
-    let [mut one, mut other] = [0, 1].map(|at| Client::open(&cluster, at, "KEYSPACE carts"));
+    let [mut one, mut other] = [0, 1].map(|at| Redis::open(&cluster, at, "KEYSPACE carts"));
     one.until("WATCH cart", "local_conditions");
     one.until("CL.THROTTLE limit 0 1 3600", "local_conditions");
     cluster.run("keyspace alter carts --local-conditions --yes");
 
     // One of the nodes has no replica of the key.
     for at in 0..3 {
-        let mut client = Client::open(&cluster, at, "KEYSPACE carts");
+        let mut client = Redis::open(&cluster, at, "KEYSPACE carts");
         client.check("WATCH cart", "OK");
-        assert!(client.transaction("SET cart same").contains("OK"));
+        assert!(transaction(&mut client, "SET cart same").contains("OK"));
         client.check("WATCH cart", "OK");
         other.check("SET cart different", "OK");
         other.check("SET cart same", "OK");
-        assert!(client.transaction("SET cart lost").contains("Null"));
+        assert!(transaction(&mut client, "SET cart lost").contains("Null"));
         client.check("GET cart", "same");
     }
     one.check("CL.THROTTLE limit 0 1 3600", "[Integer(0)");
@@ -85,30 +59,29 @@ fn a_tenant_has_its_own_notifications_and_flushes_in_scripts() {
     for (name, level) in [("shop", "linearizable"), ("carts", "causal")] {
         cluster.run(&format!("keyspace create {name} --data redis --level {level}"));
         cluster.run(&format!("user add {name}:pw --home {name} --owner"));
-        let mut tenant = Client::open(&cluster, 0, &format!("AUTH {name} pw"));
+        let mut tenant = Redis::open(&cluster, 0, &format!("AUTH {name} pw"));
         tenant.check("CONFIG SET notify-keyspace-events E$ timeout 1", "NOPERM");
         tenant.check("CONFIG SET notify-keyspace-events E$", "OK");
     }
     cluster[0].start();
     for login in ["AUTH shop pw", "AUTH carts pw"] {
-        let [mut writer, mut subscriber] = [0, 0].map(|at| Client::open(&cluster, at, login));
+        let [mut writer, mut subscriber] = [0, 0].map(|at| Redis::open(&cluster, at, login));
         subscriber.check("SUBSCRIBE __keyevent@0__:set", "subscribe");
         writer.until("SET session 1", "OK");
         subscriber.until("PING", "session");
     }
     assert!(
-        !Client::open(&cluster, 0, "AUTH root pw")
-            .reply("CONFIG GET notify-keyspace-events")
+        !Redis::open(&cluster, 0, "AUTH root pw")
+            .text("CONFIG GET notify-keyspace-events")
             .contains('$')
     );
-    Client::open(&cluster, 0, "AUTH root pw").check("ACL GETUSER shop", "~*");
+    Redis::open(&cluster, 0, "AUTH root pw").check("ACL GETUSER shop", "~*");
     cluster.run("role add part");
     cluster.run("role grant part readwrite --prefix part/");
     cluster.run("user add part:pw --home shop --role part");
-    Client::open(&cluster, 0, "AUTH part pw")
-        .check("CONFIG SET notify-keyspace-events K", "NOPERM");
+    Redis::open(&cluster, 0, "AUTH part pw").check("CONFIG SET notify-keyspace-events K", "NOPERM");
 
-    let mut shop = Client::open(&cluster, 0, "AUTH shop pw");
+    let mut shop = Redis::open(&cluster, 0, "AUTH shop pw");
     shop.check("EVAL redis.call('flushdb')~return~redis.call('flushall') 0", "OK");
     shop.check("DBSIZE", "Integer(0)");
     let log = cluster.run("audit --json");
@@ -135,9 +108,9 @@ fn backups_keep_scripts_and_producers_and_can_get_a_new_key() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path().display();
     let cluster = Cluster::start(&steady().nodes(1));
-    let mut client = Client::open(&cluster, 0, "KEYSPACE redis");
+    let mut client = Redis::open(&cluster, 0, "KEYSPACE redis");
     let add = "XADD events IDMP producer 17 * a 1";
-    let id = client.reply(add);
+    let id = client.text(add);
     let digest = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
     client.check("SCRIPT LOAD return~1", digest);
     client.check("EVAL return~2 0", "2");
@@ -152,7 +125,7 @@ fn backups_keep_scripts_and_producers_and_can_get_a_new_key() {
     cluster.run(&format!("backup enable {}", with("a")));
     cluster.run("backup restore redis --as restored");
     for name in ["imported", "restored"] {
-        let mut client = Client::open(&cluster, 0, &format!("KEYSPACE {name}"));
+        let mut client = Redis::open(&cluster, 0, &format!("KEYSPACE {name}"));
         client.check(&format!("EVALSHA {digest} 1 key"), "Integer(1)");
         client.check(add, &id);
         client.check("EVALSHA 7f923f79fe76194c868d7e1d0820de36700eb649 0", "NOSCRIPT");
@@ -178,16 +151,16 @@ fn valkey_loads_a_file_with_expiring_fields() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().to_str().unwrap();
     let cluster = Cluster::start(&steady().nodes(1));
-    let mut client = Client::open(&cluster, 0, "KEYSPACE redis");
+    let mut client = Redis::open(&cluster, 0, "KEYSPACE redis");
     client.check("HSET hash a 1 b 2", "2");
     client.check("HPEXPIREAT hash 4102444800000 FIELDS 1 b", "1");
     client.check("XADD events IDMP producer message * a 1", "Bulk");
     client.check("SCRIPT LOAD return~1", "Bulk");
     cluster.run(&format!("snapshot save {dir}/dump.rdb --keyspace redis --for-valkey"));
     let Some(valkey) = Server::valkey_with(&["--dir", dir]) else { return };
-    let mut theirs = Client(valkey.connect(Protocol::Resp2));
+    let mut theirs = Redis(valkey.connect(Protocol::Resp2));
     for line in ["HPEXPIRETIME hash FIELDS 2 a b", "HMGET hash a b", "XRANGE events - +"] {
-        assert_eq!(theirs.reply(line), client.reply(line));
+        assert_eq!(theirs.text(line), client.text(line));
     }
 }
 
@@ -208,7 +181,7 @@ fn a_causal_keyspace_follows_an_import() {
     send_request(&mut source, "RENAME cart order");
     import.signal("INT");
     assert!(import.wait().success());
-    Client::open(&cluster, 0, "KEYSPACE carts").check("GET order", "apples");
+    Redis::open(&cluster, 0, "KEYSPACE carts").check("GET order", "apples");
 }
 
 #[test]

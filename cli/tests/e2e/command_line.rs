@@ -3,7 +3,8 @@
 
 use crate::harness::cluster::{Cluster, steady};
 use crate::harness::process::{run, wait_until};
-use crate::teams::{Redis, check, root};
+use crate::harness::redis::Redis;
+use crate::teams::{check, root};
 
 #[test]
 fn commands_say_how_much_they_would_lose_and_change_nothing() {

@@ -2,6 +2,7 @@
 
 use crate::harness::cluster::{Cluster, NODES, launcher, others, redis_as_root};
 use crate::harness::process::{quorate, wait_until};
+use crate::harness::redis::Redis;
 use quorate_resp::Reply;
 use serde_json::Value;
 use std::io::Write;
@@ -256,7 +257,7 @@ fn a_keyspace_with_data_gets_replicas_and_splits() {
 fn the_limit_of_whole_values_is_the_same_before_and_after_a_split() {
     let cluster = Cluster::start(&crate::harness::cluster::steady().nodes(1));
     cluster.run("keyspace alter redis --replicas 3 --yes");
-    let mut redis = crate::teams::Redis::log_in(&cluster, 0, "root");
+    let mut redis = Redis::log_in(&cluster, 0, "root");
     // The keys a and b are in different halves.
     for _ in 0..2 {
         for (len_bytes, expect) in [(15 << 20, "OK"), (17 << 20, "too large")] {
@@ -271,7 +272,7 @@ fn the_limit_of_whole_values_is_the_same_before_and_after_a_split() {
 #[test]
 fn a_leaderboard_moves_to_a_keyspace_without_a_leader_if_its_rules_merge() {
     let cluster = Cluster::start(&crate::harness::cluster::steady().nodes(1));
-    let mut redis = crate::teams::Redis::log_in(&cluster, 0, "root");
+    let mut redis = Redis::log_in(&cluster, 0, "root");
     redis.until("LB.CREATE sums MERGE sum", "OK");
     redis.check("LB.ADD sums 40 ann", "40");
     redis.check("LB.CREATE timed TIES time", "OK");

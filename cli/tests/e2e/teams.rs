@@ -3,9 +3,9 @@
 
 use crate::harness::cluster::{Cluster, steady};
 use crate::harness::process::run;
+use crate::harness::redis::Redis;
 use quorate_client::{Client, Config, User, pb};
-use quorate_redis_oracle::Connection;
-use quorate_resp::{Protocol, Reply};
+use quorate_resp::Reply;
 use serde_json::Value;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -31,48 +31,6 @@ pub fn check(cluster: &Cluster, user: &str, line: &str, succeeds: bool, expect: 
 
 pub fn root(cluster: &Cluster, line: &str) -> String {
     check(cluster, "root", line, true, "")
-}
-
-/// A Redis client.
-pub struct Redis(Connection);
-
-impl Redis {
-    fn connect(cluster: &Cluster, at: usize) -> Redis {
-        Redis(Connection::open(cluster[at].addresses.redis_socket(), Protocol::Resp2))
-    }
-
-    /// The node may need a moment to learn of the user.
-    pub fn log_in(cluster: &Cluster, at: usize, user: &str) -> Redis {
-        Redis::log_in_at(&cluster[at].addresses.redis, user)
-    }
-
-    pub fn log_in_at(address: &str, user: &str) -> Redis {
-        let mut redis = Redis(Connection::open(address.parse().unwrap(), Protocol::Resp2));
-        redis.until(&format!("AUTH {user} pw"), "OK");
-        redis
-    }
-
-    pub fn reply(&mut self, line: &str) -> Reply {
-        self.0.send_request(
-            &line.split(' ').map(|word| word.replace('~', " ").into()).collect::<Vec<_>>(),
-        )
-    }
-
-    pub fn check(&mut self, line: &str, expect: &str) {
-        let reply = format!("{:?}", self.reply(line));
-        assert!(reply.contains(expect), "{line}: {reply}");
-    }
-
-    pub fn until(&mut self, line: &str, expect: &str) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !format!("{:?}", self.reply(line)).contains(expect) {
-            assert!(
-                Instant::now() < deadline,
-                "{line} never gives {expect}: {:?}",
-                self.reply(line)
-            );
-        }
-    }
 }
 
 pub fn client(cluster: &Cluster, user: &str) -> Client {
@@ -169,7 +127,7 @@ fn quotas(cluster: &Cluster) {
     );
     root(cluster, "user add small:pw --home small --owner");
     let mut first = Redis::log_in(cluster, 0, "small");
-    Redis::connect(cluster, 0).check("AUTH small pw", "quota of 1 connections");
+    Redis::connect(&cluster[0].addresses.redis).check("AUTH small pw", "quota of 1 connections");
     first.check(&format!("SET large {}", "x".repeat(100_000)), "quota of 65536 bytes");
     let [one, two, append] =
         ["SET one", "SET two", "APPEND one"].map(|start| format!("{start} {}", "x".repeat(40_000)));
@@ -337,7 +295,8 @@ async fn copy_etcd_keys(cluster: &Cluster) {
 }
 
 fn audit(cluster: &Cluster) {
-    Redis::connect(cluster, 0).check("AUTH secret-value secret-value", "WRONGPASS");
+    Redis::connect(&cluster[0].addresses.redis)
+        .check("AUTH secret-value secret-value", "WRONGPASS");
     check(cluster, "shop", "audit", false, "permission denied");
     root(cluster, "keyspace create grows --level linearizable --data redis --replicas 3");
     root(cluster, "keyspace split grows");

@@ -3,8 +3,9 @@
 
 use crate::harness::cluster::{Cluster, steady};
 use crate::harness::process::{run, wait_until};
+use crate::harness::redis::Redis;
 use crate::harness::web::{Reply, Web};
-use crate::teams::{Redis, check, root};
+use crate::teams::{check, root};
 use quorate_resp::Reply as RedisReply;
 use serde_json::{Value, json};
 

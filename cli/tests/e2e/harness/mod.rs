@@ -5,4 +5,5 @@ pub(crate) mod etcd_key;
 pub(crate) mod history;
 pub(crate) mod load;
 pub(crate) mod process;
+pub(crate) mod redis;
 pub(crate) mod web;

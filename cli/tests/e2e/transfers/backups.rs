@@ -2,7 +2,8 @@
 
 use crate::harness::cluster::{Cluster, steady};
 use crate::harness::process::{free_address, run, start};
-use crate::teams::{Redis, check, client, root};
+use crate::harness::redis::Redis;
+use crate::teams::{check, client, root};
 use quorate_client::pb;
 use serde_json::Value;
 use std::fs;

@@ -1,9 +1,9 @@
 //! Jobs end as done or undone, whatever happens to their command and to the node of their
 //! controller.
 
-use crate::harness::cluster::{Cluster, NODES, launcher, others, redis_as_root, steady};
+use crate::harness::cluster::{Cluster, NODES, launcher, others, steady};
 use crate::harness::process::{quorate, run, wait_until};
-use quorate_redis_oracle::Connection;
+use crate::harness::redis::Redis;
 use quorate_resp::Reply;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read};
@@ -37,29 +37,17 @@ fn json(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&check(cluster, &format!("{line} --json"), 0, "")).unwrap()
 }
 
-struct Redis(Connection);
+fn select(cluster: &Cluster, at: usize, database: u16) -> Redis {
+    Redis::open(cluster, at, &format!("SELECT {database}"))
+}
 
-impl Redis {
-    fn open(cluster: &Cluster, at: usize, database: u16) -> Redis {
-        let mut redis = Redis(redis_as_root(cluster[at].addresses.redis_socket()));
-        wait_until("the database can be selected", || {
-            redis.send(&format!("SELECT {database}")) == Reply::OK
+fn fill(redis: &mut Redis) {
+    for first in (0..KEYS).step_by(1_000) {
+        let pairs: Vec<String> =
+            (first..first + 1_000).map(|number| format!("k{number} {number}")).collect();
+        wait_until("the keys are written", || {
+            redis.reply(&format!("MSET {}", pairs.join(" "))) == Reply::OK
         });
-        redis
-    }
-
-    fn send(&mut self, line: &str) -> Reply {
-        self.0.send_request(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<_>>())
-    }
-
-    fn fill(&mut self) {
-        for first in (0..KEYS).step_by(1_000) {
-            let pairs: Vec<String> =
-                (first..first + 1_000).map(|number| format!("k{number} {number}")).collect();
-            wait_until("the keys are written", || {
-                self.send(&format!("MSET {}", pairs.join(" "))) == Reply::OK
-            });
-        }
     }
 }
 
@@ -80,7 +68,7 @@ impl Counter {
             let mut acknowledged = 0;
             let mut errors = Vec::new();
             while !stop.load(Ordering::Relaxed) {
-                match redis.send(&increment) {
+                match redis.reply(&increment) {
                     Reply::Integer(_) => acknowledged += 1,
                     error => errors.push(error),
                 }
@@ -97,7 +85,7 @@ impl Counter {
         let (acknowledged, errors) = self.thread.join().unwrap();
         let mut total = Reply::Null;
         wait_until("the counter is read", || {
-            total = reader.send(&format!("INCRBY {} 0", self.key));
+            total = reader.reply(&format!("INCRBY {} 0", self.key));
             !total.is_error()
         });
         let Reply::Integer(total) = total else { panic!("{total:?}") };
@@ -139,9 +127,9 @@ fn a_conversion_gives_clients_no_error_and_outlives_its_command() {
         0,
         "",
     );
-    let mut reader = Redis::open(&cluster, 0, 1);
-    reader.fill();
-    let counter = |at| Counter::start(Redis::open(&cluster, at, 1), format!("counter{at}"));
+    let mut reader = select(&cluster, 0, 1);
+    fill(&mut reader);
+    let counter = |at| Counter::start(select(&cluster, at, 1), format!("counter{at}"));
     let counters: Vec<Counter> = (0..NODES).map(counter).collect();
 
     for (shards, name) in [(2, "-INT"), (3, "-KILL"), (4, "-STOP")] {
@@ -172,8 +160,8 @@ fn a_conversion_gives_clients_no_error_and_outlives_its_command() {
     for counter in counters {
         assert_eq!(counter.finish(&mut reader), []);
     }
-    assert_eq!(reader.send("DBSIZE"), Reply::count(KEYS + NODES));
-    assert_eq!(reader.send("GET k19999"), Reply::Bulk("19999".into()));
+    assert_eq!(reader.reply("DBSIZE"), Reply::count(KEYS + NODES));
+    assert_eq!(reader.reply("GET k19999"), Reply::Bulk("19999".into()));
 }
 
 #[tokio::test]
@@ -186,12 +174,11 @@ async fn a_conversion_outlives_the_node_of_its_controller() {
         0,
         "",
     );
-    Redis::open(&cluster, 0, 1).fill();
+    fill(&mut select(&cluster, 0, 1));
     for (shards, is_killed) in [(3, false), (4, true)] {
         let leader = cluster.leader().await;
         let survivor = others(leader)[0];
-        let counter =
-            Counter::start(Redis::open(&cluster, survivor, 1), format!("counter{shards}"));
+        let counter = Counter::start(select(&cluster, survivor, 1), format!("counter{shards}"));
         let (mut command, id) =
             start_job(&cluster, &format!("keyspace alter players --shards {shards} --yes"));
         if is_killed {
@@ -213,9 +200,9 @@ async fn a_conversion_outlives_the_node_of_its_controller() {
             cluster[leader].resume();
         }
         assert!(command.wait().unwrap().success());
-        let mut reader = Redis::open(&cluster, survivor, 1);
+        let mut reader = select(&cluster, survivor, 1);
         counter.finish(&mut reader);
-        assert_eq!(reader.send("DBSIZE"), Reply::count(KEYS + shards - 2));
+        assert_eq!(reader.reply("DBSIZE"), Reply::count(KEYS + shards - 2));
     }
     // One node is down. Each node of this level would serve reads alone.
     check(
@@ -240,7 +227,7 @@ fn a_canceled_replacement_removes_the_new_member() {
 #[test]
 fn a_database_number_never_hides_the_keys_of_a_deleted_keyspace() {
     let cluster = Cluster::start(&steady().nodes(1));
-    assert_eq!(Redis::open(&cluster, 0, 3).send("SET kept 1"), Reply::OK);
+    assert_eq!(select(&cluster, 0, 3).reply("SET kept 1"), Reply::OK);
     check(&cluster, "keyspace delete redis --yes", 0, "");
     check(
         &cluster,
@@ -250,7 +237,7 @@ fn a_database_number_never_hides_the_keys_of_a_deleted_keyspace() {
     );
     check(&cluster, "keyspace create carts --level causal --data redis --select 4", 0, "created");
     check(&cluster, "keyspace undelete redis", 0, "");
-    assert_eq!(Redis::open(&cluster, 0, 3).send("GET kept"), Reply::Bulk("1".into()));
+    assert_eq!(select(&cluster, 0, 3).reply("GET kept"), Reply::Bulk("1".into()));
 }
 
 #[test]
@@ -262,24 +249,24 @@ fn a_conversion_announces_no_load_and_overfills_no_shard() {
         0,
         "",
     );
-    let mut redis = Redis::open(&cluster, 0, 1);
+    let mut redis = select(&cluster, 0, 1);
     for number in 0..100 {
-        assert_eq!(redis.send(&format!("SET {{hot}}{number} {}", "x".repeat(10_000))), Reply::OK);
+        assert_eq!(redis.reply(&format!("SET {{hot}}{number} {}", "x".repeat(10_000))), Reply::OK);
     }
     check(&cluster, "keyspace alter cache --shards 8 --yes", 1, "give fewer keys the same {tag}");
 
-    assert_eq!(redis.send(&format!("PEXPIREAT {{hot}}0 {}", i64::MAX)), Reply::Integer(1));
-    assert_eq!(redis.send("CONFIG SET notify-keyspace-events KA"), Reply::OK);
-    let mut subscriber = Redis::open(&cluster, 0, 1);
-    subscriber.send("PSUBSCRIBE __keyspace@1__:*");
+    assert_eq!(redis.reply(&format!("PEXPIREAT {{hot}}0 {}", i64::MAX)), Reply::Integer(1));
+    assert_eq!(redis.reply("CONFIG SET notify-keyspace-events KA"), Reply::OK);
+    let mut subscriber = select(&cluster, 0, 1);
+    subscriber.reply("PSUBSCRIBE __keyspace@1__:*");
     check(&cluster, "keyspace alter cache --level eventual --unset maxmemory --yes", 0, "100 keys");
-    assert_eq!(redis.send("SET after 1"), Reply::OK);
+    assert_eq!(redis.reply("SET after 1"), Reply::OK);
     // The first message after the subscription takes the place of the reply.
-    let mut first = subscriber.send("PING");
+    let mut first = subscriber.reply("PING");
     wait_until("the write is announced", || {
         let is_message = format!("{first:?}").contains("pmessage");
         if !is_message {
-            first = subscriber.send("PING");
+            first = subscriber.reply("PING");
         }
         is_message
     });
@@ -291,11 +278,11 @@ fn a_conversion_announces_no_load_and_overfills_no_shard() {
 fn a_restore_has_the_writes_after_a_conversion_or_is_refused() {
     let cluster = Cluster::start(&steady().nodes(1));
     let dir = tempfile::tempdir().unwrap();
-    let mut redis = Redis::open(&cluster, 0, 0);
-    redis.fill();
+    let mut redis = select(&cluster, 0, 0);
+    fill(&mut redis);
     check(&cluster, &format!("backup enable {}", dir.path().display()), 0, "");
     check(&cluster, "keyspace alter redis --shards 2 --yes", 0, "");
-    assert_eq!(redis.send("SET after 1"), Reply::OK);
+    assert_eq!(redis.reply("SET after 1"), Reply::OK);
     // Times have milliseconds.
     std::thread::sleep(Duration::from_millis(2));
     let now = Command::new("date").args(["-u", "+%Y-%m-%dT%H:%M:%S.%3NZ"]).output().unwrap();

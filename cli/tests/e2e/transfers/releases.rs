@@ -2,7 +2,7 @@
 //! has written them.
 
 use crate::harness::process::{free_address, run, start, take_turn};
-use crate::teams::Redis;
+use crate::harness::redis::Redis;
 use std::path::Path;
 use std::process::Command;
 
