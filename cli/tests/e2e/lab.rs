@@ -1,8 +1,9 @@
 //! `quorate up --lab`: what its page shows and does.
 
 use crate::harness::process::{start, take_turn};
+use crate::harness::web::{Reply, Web};
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
@@ -14,24 +15,14 @@ struct Lab {
 
 impl Lab {
     /// The response to an action of the page at `origin`.
-    fn act(&self, origin: &str, action: &Value) -> String {
-        let body = action.to_string();
-        let mut socket = TcpStream::connect(&self.address).unwrap();
-        write!(
-            socket,
-            "POST /lab/actions HTTP/1.1\r\nHost: {}\r\nOrigin: {origin}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
-            self.address,
-            body.len()
-        )
-        .unwrap();
-        let mut response = String::new();
-        socket.read_to_string(&mut response).unwrap();
-        response
+    fn act(&self, origin: &str, action: &Value) -> Reply {
+        let page = Web::new(&self.address).with("origin", origin);
+        page.send("POST /lab/actions", &action.to_string())
     }
 
     fn must(&self, action: &Value) {
         let response = self.act(&format!("http://{}", self.address), action);
-        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        assert_eq!(response.status, 200, "{response:?}");
     }
 
     /// Waits until the page shows something.
@@ -83,7 +74,7 @@ fn cut_off_a_follower(duration: Duration) {
         |shown: &Value| (0..3).all(|node| results(shown, node) == ["reads and writes"; 4]);
     let shown = lab.wait_until("working", all_work);
     let refused = lab.act("http://evil.example", &json!({ "do": "kill", "node": 0 }));
-    assert!(refused.starts_with("HTTP/1.1 403"), "{refused}");
+    assert_eq!(refused.status, 403, "{refused:?}");
     let follows =
         |node: &usize| shown["nodes"][*node]["leads"].as_array().is_some_and(Vec::is_empty);
     let cut_off =

@@ -3,6 +3,7 @@
 use crate::applications::events::{TRACEPARENT, receiver, spans};
 use crate::harness::cluster::{Cluster, secured};
 use crate::harness::process::{free_address, start, take_turn};
+use crate::harness::web::Web;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http_body_util::{BodyExt, Full};
@@ -60,18 +61,6 @@ fn read_request(socket: &TcpStream) -> Option<()> {
     reader.read_exact(&mut vec![0; length]).ok()
 }
 
-fn send(address: &str, head: &str, headers: &str, body: &str) -> String {
-    let length = body.len();
-    let request = format!(
-        "{head} HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n{headers}content-length: {length}\r\n\r\n{body}"
-    );
-    let mut socket = TcpStream::connect(address).unwrap();
-    socket.write_all(request.as_bytes()).unwrap();
-    let mut response = String::new();
-    socket.read_to_string(&mut response).unwrap();
-    response
-}
-
 /// A node with rules for the domain `shop-api`. The user `edge` may only count there, and use
 /// idempotency keys.
 fn store() -> Cluster {
@@ -124,32 +113,27 @@ fn the_gateway_limits_requests_repeats_responses_and_exports_spans() {
     let mut gateway = start(&arguments, &dir.path().join("gateway.log"));
     gateway.wait_for("serves clients");
 
-    let pay = |key: &str, body| {
-        let trace =
-            if key == "2" { format!("traceparent: {TRACEPARENT}\r\n") } else { String::new() };
-        send(
-            &clients,
-            "POST /payments",
-            &format!("user: ann\r\nidempotency-key: {key}\r\n{trace}"),
-            body,
-        )
+    let web = Web::new(&clients).with("connection", "close");
+    let pay = |key: &str, body: &str| {
+        let ann = web.with("user", "ann").with("idempotency-key", key);
+        let ann = if key == "2" { ann.with("traceparent", TRACEPARENT) } else { ann };
+        ann.send("POST /payments", body)
     };
     let first = pay("1", "30");
-    assert!(first.starts_with("HTTP/1.1 201") && first.ends_with("\r\n1"), "{first}");
-    assert!(first.contains("ratelimit: \"shop-api\";r=1"), "{first}");
+    assert!(first.status == 201 && first.body == "1", "{first:?}");
+    let limit = first.headers["ratelimit"].to_str().unwrap();
+    assert!(limit.starts_with("\"shop-api\";r=1"), "{first:?}");
     let repeated = pay("1", "30");
-    assert!(
-        repeated.ends_with("\r\n1") && repeated.contains("idempotent-replayed: true"),
-        "{repeated}"
-    );
-    assert!(pay("1", "40").starts_with("HTTP/1.1 422"), "another request with the same key");
-    assert!(pay("2", "30").ends_with("\r\n2"), "repetitions do not count");
+    assert_eq!(repeated.body, "1", "{repeated:?}");
+    assert_eq!(repeated.headers["idempotent-replayed"], "true");
+    assert_eq!(pay("1", "40").status, 422, "another request with the same key");
+    assert_eq!(pay("2", "30").body, "2", "repetitions do not count");
     let refused = pay("3", "30");
-    assert!(refused.starts_with("HTTP/1.1 429") && refused.contains("retry-after: "), "{refused}");
-    let nobody = send(&clients, "POST /payments", "idempotency-key: 1\r\n", "30");
-    assert!(nobody.starts_with("HTTP/1.1 400"), "{nobody}");
+    assert!(refused.status == 429 && refused.headers.contains_key("retry-after"), "{refused:?}");
+    let nobody = web.with("idempotency-key", "1").send("POST /payments", "30");
+    assert_eq!(nobody.status, 400, "{nobody:?}");
     assert_eq!(count.load(Ordering::SeqCst), 2);
-    assert!(send(&clients, "GET /other", "", "").starts_with("HTTP/1.1 201"));
+    assert_eq!(web.send("GET /other", "").status, 201);
     gateway.wait_for("cannot count requests; they are not limited");
     assert!(gateway.terminate().success());
 

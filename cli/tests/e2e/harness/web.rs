@@ -1,4 +1,4 @@
-//! A blocking client for the HTTP API of a node without TLS.
+//! A blocking client for HTTP without TLS.
 
 use crate::harness::process::TIMEOUT;
 use base64::Engine as _;

@@ -1,24 +1,18 @@
 //! Status, members, health and metrics as operators see them, and a node without a quorum.
 
+use super::json_api::send;
 use super::{Fixture, check, get, put, serve_node, with};
 use quorate_driver::{Member, NodeConfig, Running, node_id, start};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::health::{HealthCheckRequest, health_client::HealthClient};
 use std::net::SocketAddr;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tonic::Code;
 
 /// Status code and body.
 pub async fn http_get(address: SocketAddr, path: &str) -> (u16, String) {
-    let mut socket = TcpStream::connect(address).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    socket.write_all(request.as_bytes()).await.unwrap();
-    let mut text = String::new();
-    socket.read_to_string(&mut text).await.unwrap();
-    let (head, body) = text.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+    let response = send(address, &format!("GET {path}"), "", "").await;
+    (response.status, response.body)
 }
 
 #[tokio::test]

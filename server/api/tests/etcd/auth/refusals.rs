@@ -1,9 +1,8 @@
 //! Responses reveal nothing to unauthenticated clients, or to users who may only write.
 
 use super::*;
+use crate::json_api::send;
 use quorate_api::start_sagas;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 const KEYSPACES: &str = r#"
     [[keyspace]]
@@ -17,16 +16,8 @@ const KEYSPACES: &str = r#"
 
 /// The status and the body of the response. Each of the `headers` ends with a line break.
 async fn http(front: &Front, line: &str, headers: &str, body: &str) -> (u16, String) {
-    let mut socket = TcpStream::connect(front.address).await.unwrap();
-    let head = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
-    socket
-        .write_all(format!("{line} HTTP/1.1\r\n{head}\r\n{headers}\r\n{body}").as_bytes())
-        .await
-        .unwrap();
-    let mut text = String::new();
-    socket.read_to_string(&mut text).await.unwrap();
-    let (head, body) = text.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+    let response = send(front.address, line, headers, body).await;
+    (response.status, response.body)
 }
 
 #[tokio::test]
