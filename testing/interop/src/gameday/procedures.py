@@ -11,6 +11,7 @@ from typing import Callable
 
 import redis
 from cluster import LIVE, MEMBERS, value_of
+from launcher import moment
 from machine import Failed, Machine, unit_command, until
 
 PROCEDURES = {}
@@ -99,14 +100,6 @@ def wait_until_placed(cluster):
     until("the shards have moved", is_placed)
 
 
-def moment():
-    """A time for `--at` between the writes before this call and those after it."""
-    time.sleep(1)
-    now = datetime.datetime.now(datetime.UTC)
-    time.sleep(1)
-    return now.isoformat(timespec="milliseconds")
-
-
 def wait_until_backed_up(cluster, at):
     def has_it():
         keyspaces = json.loads(cluster.operate("quorate backup status --json"))["keyspaces"]
@@ -121,7 +114,7 @@ def undo(cluster, keyspace, user, keys, selection):
     """Deletes keys by mistake, and goes back to the moment before."""
     client = cluster.redis(user)
     client.mset({key: value_of(key) for key in keys})
-    at = moment()
+    at = moment(margin_s=1)
     client.delete(*keys)
 
     cluster.operate(f"quorate backup restore {keyspace} --at {at} --in-place {selection} --yes")
@@ -215,7 +208,7 @@ def undo_keyspace(cluster):
         cluster.undone["team"] = began_at, time.monotonic()
 
     # In the long form, Patroni must keep its primary.
-    at = moment()
+    at = moment(margin_s=1)
     cluster.operate("quorate kv put mistake 1 --keyspace patroni")
     cluster.operate(f"quorate backup restore patroni --at {at} --in-place --yes")
     if "mistake" in cluster.operate("quorate kv get m --prefix --keyspace patroni"):
@@ -228,7 +221,7 @@ def restore_cluster(cluster):
     with cluster.load.paused():
         # A causal keyspace has only snapshots, once an hour. This takes one now.
         cluster.operate(f"quorate backup enable '{LIVE}/backup' --timeout 60s")
-        at = moment()
+        at = moment(margin_s=1)
         for user in "root", "bank", "sessions":
             cluster.redis(user).flushall()
         wait_until_backed_up(cluster, at)

@@ -1,6 +1,5 @@
 """The sources of imports, and the command that follows one."""
 
-import datetime
 import signal
 import tempfile
 import time
@@ -9,14 +8,6 @@ from pathlib import Path
 import redis
 from launcher import free_port
 from nodes import until
-
-
-def moment():
-    """A time for `--at` between the writes before this call and those after it."""
-    time.sleep(0.2)
-    now = datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="milliseconds")
-    time.sleep(0.2)
-    return now
 
 
 def start_etcd(cluster, scheme, *flags):

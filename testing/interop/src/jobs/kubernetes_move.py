@@ -3,8 +3,8 @@
 import json
 from pathlib import Path
 
-from imports import Import, moment, start_etcd
-from launcher import free_port
+from imports import Import, start_etcd
+from launcher import free_port, moment
 from nodes import Cluster, run, until
 
 RECIPE = "--missing --prefix /registry/ --exclude /registry/leases/"

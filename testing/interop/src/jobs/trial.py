@@ -14,7 +14,7 @@ from pathlib import Path
 import kubernetes_move
 import load_speed
 import redis
-from imports import moment
+from launcher import moment
 from locks import Locks
 from nodes import Client, Cluster, until
 

@@ -1,10 +1,12 @@
 """Real nodes for trials in Python. The launcher in `testing/processes` starts them: see `mod.rs` beside this file."""
 
+import datetime
 import functools
 import json
 import os
 import subprocess
 import threading
+import time
 from pathlib import Path
 
 
@@ -32,6 +34,14 @@ port_launcher = functools.cache(Launcher)
 def free_port():
     """Reserves a port for another server than a node."""
     return port_launcher().request("free_port")
+
+
+def moment(margin_s=0.2):
+    """A time for `--at` between the writes before this call and those after it."""
+    time.sleep(margin_s)
+    now = datetime.datetime.now(datetime.timezone.utc)
+    time.sleep(margin_s)
+    return now.isoformat(timespec="milliseconds")
 
 
 class Node:
