@@ -235,12 +235,15 @@ fn cause_of_reply(error: &[u8], is_of_script: bool) -> (RefusalCause, Cow<'stati
             | Redis::CrossSlot
             | Redis::ExecAbort
             | Redis::Generic
+            | Redis::IdReused
             | Redis::InvalidObject
             | Redis::NoGroup
+            | Redis::NoLeaderboard
             | Redis::NoPermission
             | Redis::NoScript
             | Redis::NotBusy
             | Redis::SessionLost
+            | Redis::TooLarge
             | Redis::Unblocked
             | Redis::Unkillable
             | Redis::WrongType),

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Errors with these codes mean that the request was refused, and not that the leader is away.
-const REFUSALS: [&str; 4] = ["ERR", "NOPERM", "NOAUTH", "WRONGTYPE"];
+const REFUSALS: [&str; 5] = ["ERR", "NOPERM", "NOAUTH", "TOOLARGE", "WRONGTYPE"];
 /// The node forgets the rules that it has read when their texts have this size.
 const KEPT_LEN_MAX_BYTES: usize = 16 << 20;
 const DOMAIN_LEN_BYTES: usize = 1 << 10;

@@ -19,11 +19,13 @@ quorate_types::named! {
         CrossSlot = "CROSSSLOT",
         ExecAbort = "EXECABORT",
         Generic = "ERR",
+        IdReused = "IDREUSED",
         InvalidObject = "INVALIDOBJ",
         Loading = "LOADING",
         Misconfigured = "MISCONF",
         NoAuth = "NOAUTH",
         NoGroup = "NOGROUP",
+        NoLeaderboard = "NOLEADERBOARD",
         NoPermission = "NOPERM",
         NoScript = "NOSCRIPT",
         NotBusy = "NOTBUSY",
@@ -31,6 +33,7 @@ quorate_types::named! {
         Quota = "QUOTA",
         ReadOnly = "READONLY",
         SessionLost = "SESSIONLOST",
+        TooLarge = "TOOLARGE",
         TryAgain = "TRYAGAIN",
         Unblocked = "UNBLOCKED",
         Unkillable = "UNKILLABLE",
@@ -66,6 +69,11 @@ pub fn root_error(error: &[u8]) -> &[u8] {
 #[must_use]
 pub fn is_maxmemory(error: &[u8]) -> bool {
     root_error(error).starts_with(ResourceLimit::Memory.reason().as_bytes())
+}
+
+/// Whether this is the error of Redis for a library that does not exist. It has the code `ERR`.
+pub(crate) fn is_missing_library(error: &[u8]) -> bool {
+    error == quorate_redis_data::errors::NO_LIBRARY.as_bytes()
 }
 
 #[cfg(test)]

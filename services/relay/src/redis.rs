@@ -1,4 +1,6 @@
-//! Where the Redis servers are, and how to log in.
+//! Where the Redis servers are, how to log in, and what their errors mean.
+//!
+//! Errors that only Quorate has are known by their code. The texts here are those of Redis.
 
 use crate::server_url::ServerUrl;
 use crate::target::TargetId;
@@ -17,6 +19,11 @@ const NOT_THE_COMMAND: [&str; 3] = [
     "ERR ACL failure in script",
     "ERR The user executing the script",
 ];
+/// The codes of permanent errors.
+const REJECTIONS: [&str; 7] =
+    ["ERR", "WRONGTYPE", "CROSSSLOT", "IDREUSED", "NOLEADERBOARD", "SPREAD", "TOOLARGE"];
+/// The fixed text of Redis, which has no code for this error.
+const NO_SUCH_KEY: &str = "ERR no such key";
 
 /// A Redis server, or several nodes with the same data.
 #[derive(Clone, Debug)]
@@ -77,14 +84,19 @@ fn accepted(reply: Reply) -> io::Result<()> {
     }
 }
 
+/// The first word of an error.
+fn code_of(error: &str) -> &str {
+    error.split(' ').next().unwrap_or_default()
+}
+
 /// Whether a server refuses a command permanently. Other errors are transient: it is loading its
 /// data, has no leader, or is full.
 pub(crate) fn is_rejection(error: &str) -> bool {
-    matches!(error.split(' ').next(), Some("ERR" | "WRONGTYPE" | "CROSSSLOT" | "SPREAD"))
+    REJECTIONS.contains(&code_of(error))
         && !NOT_THE_COMMAND.iter().any(|start| error.starts_with(start))
 }
 
-/// A rejection of `XINFO STREAM` that a consumer expects. Both have the code `ERR`.
+/// A rejection of `XINFO STREAM` that a consumer expects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StreamError {
     NoSuchKey,
@@ -94,10 +106,10 @@ pub(crate) enum StreamError {
 
 impl StreamError {
     pub(crate) fn of(rejection: &str) -> Option<StreamError> {
-        if rejection.starts_with("ERR no such key") {
+        if rejection.starts_with(NO_SUCH_KEY) {
             Some(StreamError::NoSuchKey)
         } else {
-            rejection.starts_with("ERR nothing was done").then_some(StreamError::TooLong)
+            (code_of(rejection) == "TOOLARGE").then_some(StreamError::TooLong)
         }
     }
 }
@@ -144,13 +156,16 @@ const SUBJECTS: [(Subject, &[&str]); 3] = [
             "equal or smaller",
             "must be",
             "exceeds maximum",
-            "used with once",
         ],
     ),
 ];
 
 impl Subject {
     pub(crate) fn of(rejection: &str) -> Subject {
+        if code_of(rejection) == "IDREUSED" {
+            return Subject::Argument;
+        }
+
         let rejection = rejection.to_ascii_lowercase();
         let found =
             SUBJECTS.iter().find(|(_, texts)| texts.iter().any(|text| rejection.contains(text)));
@@ -172,7 +187,12 @@ mod tests {
         check("ERR The user executing the script can't run this command", None);
         check("LOADING Redis is loading the dataset in memory", None);
         check("ERR value is not a valid float", Some(Subject::Argument));
-        check("ERR no such leaderboard: create it with LB.CREATE", Some(Subject::Unknown));
+        check(
+            "NOLEADERBOARD no such leaderboard: create it with LB.CREATE",
+            Some(Subject::Unknown),
+        );
+        check("IDREUSED any text", Some(Subject::Argument));
+        check("TOOLARGE any text", Some(Subject::Unknown));
         check("SPREAD this leaderboard has shards", Some(Subject::Unknown));
         check(
             "WRONGTYPE Operation against a key holding the wrong kind of value",

@@ -19,7 +19,7 @@ use quorate_http::{
     Arguments, ErrorCode, Response, Route, json_error, json_response, parsed_len_bytes,
 };
 use quorate_idempotency::{Problem, optional_key_of};
-use quorate_redis_data::OTHER_SCORES;
+use quorate_redis_server::ReplyCode;
 use quorate_redis_server::Session;
 use quorate_redis_server::Store;
 use quorate_resp::Reply;
@@ -148,7 +148,9 @@ fn scores(body: &[u8]) -> Result<(Vec<Bytes>, Vec<String>), String> {
 
 fn written(reply: Reply, shape: &Shape) -> Response {
     match reply {
-        Reply::Error(text) if text == OTHER_SCORES.as_bytes() => Problem::Mismatch.buffered(),
+        Reply::Error(text) if ReplyCode::parse(&text) == Some(ReplyCode::IdReused) => {
+            Problem::Mismatch.buffered()
+        }
         Reply::Error(text) => failed(&text),
         Reply::Null | Reply::NullArray => json_error(ErrorCode::PlayerNotFound, "no such player"),
         reply => match shape.write(reply) {

@@ -127,10 +127,9 @@ pub(super) fn session(
 
 /// The response for the text of an error reply.
 pub(super) fn failed(text: &[u8]) -> Response {
-    let mut response = json_error(
-        code_of(text),
-        &String::from_utf8_lossy(text.strip_prefix(b"ERR ").unwrap_or(text)),
-    );
+    // These first words add nothing to the field `code`.
+    let detail = text.strip_prefix(b"ERR ").or_else(|| text.strip_prefix(b"NOLEADERBOARD "));
+    let mut response = json_error(code_of(text), &String::from_utf8_lossy(detail.unwrap_or(text)));
     // The session records its refusals, with their keys.
     response.extensions_mut().insert(quorate_front_end::audit::Recorded);
     response
@@ -141,9 +140,7 @@ pub(super) fn code_of(text: &[u8]) -> ErrorCode {
     use ReplyCode as Redis;
     let Some(code) = Redis::parse(text) else { return ErrorCode::CommandFailed };
     match code {
-        Redis::Generic if text == quorate_redis_data::errors::NO_LEADERBOARD.as_bytes() => {
-            ErrorCode::LeaderboardNotFound
-        }
+        Redis::NoLeaderboard => ErrorCode::LeaderboardNotFound,
         Redis::SessionLost => ErrorCode::SessionLost,
         Redis::WrongType => ErrorCode::WrongType,
         Redis::NoPermission => ErrorCode::PermissionDenied,

@@ -32,10 +32,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         // what has happened.
         let was_executed = ReplyCode::parse(error) == Some(ReplyCode::Generic);
         match &command.arguments()[1..] {
-            [name, _]
-                if is(name, "delete")
-                    && error == quorate_redis_data::errors::NO_LIBRARY.as_bytes() =>
-            {
+            [name, _] if is(name, "delete") && crate::reply_code::is_missing_library(error) => {
                 Some(Reply::OK)
             }
             [name, code] if is(name, "load") && was_executed => {

@@ -454,7 +454,7 @@ impl Dataset {
         let process = self.budget.meter().and_then(|meter| meter.last_measured());
         match process.map(ProcessMemory::replies_max_bytes) {
             Some(max_bytes) if memory_bytes > max_bytes => Err(Reply::error(format!(
-                "ERR nothing was done: the reply needs more than {} MiB, a fifth of maxmemory. Request less at a time",
+                "TOOLARGE nothing was done: the reply needs more than {} MiB, a fifth of maxmemory. Request less at a time",
                 max_bytes >> 20
             ))),
             _ => Ok(()),

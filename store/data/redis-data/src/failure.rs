@@ -17,12 +17,11 @@ pub(crate) enum Failure {
 const SPREAD: &str = "SPREAD the players of this leaderboard are in several shards: write with LB.ADD and LB.REM, read \
                       with LB commands, ZSCORE, ZREVRANK or ZREVRANGE, and use neither MULTI nor scripts (docs/reference/limits.md)";
 
-/// Errors with the code `ERR` that other crates must recognize. They compare whole replies with
-/// these.
+/// Errors of Redis itself that other crates must recognize. They have only the code `ERR`, but
+/// their texts never change.
 pub mod known {
     pub const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
     pub const FIELD_NOT_INTEGER: &str = "ERR hash value is not an integer";
-    pub const NO_LEADERBOARD: &str = "ERR no such leaderboard: create it with LB.CREATE";
     pub const NO_LIBRARY: &str = "ERR Library not found";
 }
 

@@ -71,7 +71,7 @@ pub use collections::read_counter::elements_read;
 pub use command::{Command, DATABASES_DEFAULT, ResourceLimit};
 pub use commands::hyper_log_log::{hyper_log_log_of, hyper_log_log_union};
 pub use commands::leaderboard::{
-    OTHER_SCORES, RULES_FIELD, Spread, declares_leaderboard, needs_one_shard, rules_merge,
+    RULES_FIELD, Spread, declares_leaderboard, needs_one_shard, rules_merge,
 };
 pub use commands::scan::scan_cursor;
 pub use databases::codec::{EncodedEffects, decode_effects, encode_effects};

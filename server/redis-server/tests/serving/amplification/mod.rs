@@ -253,7 +253,8 @@ impl Search {
 }
 
 fn is_refusal(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(text) if text.starts_with(b"ERR nothing was done"))
+    let Reply::Error(text) = reply else { return false };
+    text.starts_with(b"ERR nothing was done") || text.starts_with(b"TOOLARGE nothing was done")
 }
 
 fn shown(command: &Command) -> String {

@@ -40,7 +40,7 @@ const RESERVATION_MIN_BYTES: usize = 1 << 20;
 const FREE_SHARE: u64 = 2;
 
 static TOO_MUCH_MEMORY: Failure = Failure::fixed(
-    "ERR nothing was done: the request needs more than 256 MiB of memory, and more than half of what is free. \
+    "TOOLARGE nothing was done: the request needs more than 256 MiB of memory, and more than half of what is free. \
      Use SCAN commands, smaller ranges or counts, or fewer commands in one transaction or script",
 );
 static TOO_MUCH_WORK: Failure = Failure::fixed(

@@ -23,5 +23,4 @@ pub(crate) use read::{ahead, around, estimate, info, rank, steps, top};
 pub use sharded::Spread;
 pub use standing::{RULES_FIELD, declares_leaderboard, needs_one_shard, rules_merge};
 pub(crate) use standing::{check_stays, is_leaderboard};
-pub use update::OTHER_SCORES;
 pub(crate) use update::{add, create, drop, rem, rename_scores, scores_of, without_declaring};

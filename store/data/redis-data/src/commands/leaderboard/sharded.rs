@@ -77,7 +77,7 @@ mod tests {
             Some(Spread { shards: shards.clone(), is_lowest_best: true })
         );
         assert_eq!(spread("SHARDS 2"), Some(Spread { shards, is_lowest_best: false }));
-        for reply in [Reply::error("ERR no such leaderboard"), Reply::OK] {
+        for reply in [Reply::error("NOLEADERBOARD no such leaderboard"), Reply::OK] {
             assert_eq!(Spread::of(&reply, &NAME), None);
         }
     }

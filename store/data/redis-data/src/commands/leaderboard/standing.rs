@@ -10,7 +10,7 @@ use super::sharded;
 use crate::context::View;
 use crate::databases::entry::UnixMs;
 use crate::databases::slot::can_be_tag;
-use crate::failure::{Failure, known};
+use crate::failure::Failure;
 use crate::limits::request_budget::{LOOKUP_STEPS, RequestBudget};
 use crate::spec::CommandResult;
 use crate::value::{Hash, RankQuery, SortedSet, Value};
@@ -102,7 +102,7 @@ pub(super) fn declared(view: &View<'_>, name: &[u8]) -> Result<Rules, Failure> {
         return Err(if view.exists(name) {
             Failure::WRONG_TYPE
         } else {
-            Failure::fixed(known::NO_LEADERBOARD)
+            Failure::fixed("NOLEADERBOARD no such leaderboard: create it with LB.CREATE")
         });
     };
     if rules.shards.is_none() { Ok(rules) } else { Err(sharded::refusal(&rules)) }

@@ -29,7 +29,7 @@ const SEASON_STEPS: u64 = 100;
 /// How long `LB.ADD name ONCE id` recognizes a repetition: a day.
 const ONCE_MS: i64 = 24 * 60 * 60 * MS;
 /// The error if `ONCE` has the id of other scores.
-pub const OTHER_SCORES: &str = "ERR this id was used with ONCE for other scores";
+const OTHER_SCORES: &str = "IDREUSED this id was used with ONCE for other scores";
 
 /// The result of adding scores.
 pub(super) struct AddResult {

@@ -77,10 +77,10 @@ impl ReplyLimit {
     /// Replaces a reply that is too long.
     pub fn refusal(&self) -> Reply {
         Reply::error(if self.is_forwarded {
-            "ERR nothing was done: the reply is too long for a follower to forward (48 MiB). Request less \
+            "TOOLARGE nothing was done: the reply is too long for a follower to forward (48 MiB). Request less \
              at a time, or connect to the leader"
         } else {
-            "ERR nothing was done: the reply would be longer than 512 MiB. Request less at a time"
+            "TOOLARGE nothing was done: the reply would be longer than 512 MiB. Request less at a time"
         })
     }
 }

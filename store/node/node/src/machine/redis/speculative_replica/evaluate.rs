@@ -878,7 +878,7 @@ mod tests {
         let member = Origin::Member(NodeId(2), 7);
         let pop: &[&[u8]] = &[b"LPOP", b"l", b"2"];
         let replies = leader.request_all(now, member, &[pop]);
-        let is_refusal = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(b"ERR nothing was done"));
+        let is_refusal = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(b"TOOLARGE nothing was done"));
         assert!(matches!(&replies[..], [(7, reply)] if is_refusal(reply)));
         leader.send(
             now,
