@@ -243,6 +243,7 @@ fn cause_of_reply(error: &[u8], is_of_script: bool) -> (RefusalCause, Cow<'stati
             | Redis::NoScript
             | Redis::NotBusy
             | Redis::SessionLost
+            | Redis::Spread
             | Redis::TooLarge
             | Redis::Unblocked
             | Redis::Unkillable
@@ -275,6 +276,7 @@ mod tests {
             let failure = Failure::of_reply(error.as_bytes(), is_of_script);
             assert_eq!((failure.cause, &*failure.quote), (Cause::Other(cause), quote));
         };
+        check("SPREAD the players are in several shards", false, Client, "SPREAD");
         let memory = ResourceLimit::Memory.reason();
         check("NOGROUP No such key 'secret'", false, Client, "NOGROUP");
         check("NEWCODE it has failed", false, Internal, "NEWCODE it has failed");

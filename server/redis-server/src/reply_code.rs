@@ -33,6 +33,7 @@ quorate_types::named! {
         Quota = "QUOTA",
         ReadOnly = "READONLY",
         SessionLost = "SESSIONLOST",
+        Spread = "SPREAD",
         TooLarge = "TOOLARGE",
         TryAgain = "TRYAGAIN",
         Unblocked = "UNBLOCKED",
