@@ -190,7 +190,8 @@ fn cause_of_http(code: ErrorCode) -> Option<RefusalCause> {
         | Http::ContextRequired
         | Http::ResponseTooLarge => Client,
         Http::KeyspaceNotFound => NoKeyspace,
-        Http::QuotaExceeded | Http::OutOfSpace => Quota,
+        Http::QuotaExceeded => TrafficQuota,
+        Http::OutOfSpace => Quota,
         Http::Overloaded => Overloaded,
         Http::Unavailable | Http::Interrupted | Http::OutcomeUnknown => Unavailable,
         Http::Internal | Http::StoreRefused => Internal,
@@ -206,7 +207,8 @@ fn cause_of_command(failure: CommandFailure) -> Cause {
         CommandFailure::Failed(failure) => failure.into(),
         CommandFailure::TooStale { .. } | CommandFailure::BehindSession => Unavailable,
         CommandFailure::DiskAlmostFull => Disk,
-        CommandFailure::OverQuota(_) | CommandFailure::TooManyArguments => Quota,
+        CommandFailure::OverQuota(_) => TrafficQuota,
+        CommandFailure::TooManyArguments => Quota,
         CommandFailure::KeyspaceReplaced => NoKeyspace,
         CommandFailure::StalenessUnknown => Client,
     })

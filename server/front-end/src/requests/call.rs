@@ -229,7 +229,7 @@ impl Rpc {
 
         let Err(quota) = admitted else { return Ok(()) };
         Box::pin(self.keyspace().pace_refusal(1)).await;
-        Err(CallError::resource_exhausted(quota.to_string()).caused_by(RefusalCause::Quota))
+        Err(CallError::resource_exhausted(quota.to_string()).caused_by(RefusalCause::TrafficQuota))
     }
 
     /// What the audit log says about this call.

@@ -99,7 +99,10 @@ fn unexplained(
         .any(|shard| shard.leader.is_some() && shard.newest.leader_for_s < RECENT_S);
     let is_expected = had_restart(cluster) || had_election && requests == 1;
     let is_declared = |(_, refusals): &(&str, &RefusalStatus)| {
-        matches!(refusals.cause, RefusalCause::Quota | RefusalCause::ReadOnly)
+        matches!(
+            refusals.cause,
+            RefusalCause::Quota | RefusalCause::TrafficQuota | RefusalCause::ReadOnly
+        )
     };
     let severity = if is_expected && all.iter().all(|(_, refusals)| is_interruption(refusals)) {
         Severity::Note
@@ -124,7 +127,7 @@ fn unexplained(
         .impact(format!("Some requests fail on {}.", list(&nodes)));
 
     let finding = match main.cause {
-        RefusalCause::Quota | RefusalCause::ReadOnly => {
+        RefusalCause::Quota | RefusalCause::TrafficQuota | RefusalCause::ReadOnly => {
             finding.fix(format!("quorate keyspace show {name}"), "shows what it declares")
         }
         _ => finding.fix(

@@ -147,10 +147,8 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
         })
     };
     let mut refusals = keyspace.reports.iter().flat_map(|(_, report)| &report.refusals);
-    let refuses = refusals.any(|refusals| {
-        matches!(refusals.cause, RefusalCause::Memory | RefusalCause::Quota)
-            && !refusals.error.starts_with("QUOTA")
-    });
+    let refuses = refusals
+        .any(|refusals| matches!(refusals.cause, RefusalCause::Memory | RefusalCause::Quota));
 
     let whose = if keyspace.shards.len() > 1 { "its share, by hash slots, of the" } else { "its" };
     let near = from(ALMOST_PERCENT);

@@ -122,6 +122,13 @@ const CASES: &[Case] = &[
         |world| (limit_players(world, 6_500), world.refuse(1, 1, RefusalCause::Memory, 1, 1)).0,
         "critical memory-full players",
     ),
+    (
+        |world| {
+            limit_players(world, 6_500);
+            world.refuse(1, 1, RefusalCause::TrafficQuota, 1, 1);
+        },
+        "warning memory-almost-full players; warning requests-fail n1 players",
+    ),
     (full_cache, ""),
     (
         |world| world.node(3).keyspaces[0].live_len_bytes = GB - 1,

@@ -20,7 +20,10 @@ fn refusals_give_a_finding_above_a_note_whatever_else_is_wrong() {
             world.refuse(node, keyspace, cause, seconds + any(3) as u64, seconds);
             let severity = world.health().severity;
             // A client that exceeds its own quota must not be able to page the operators.
-            let least = if matches!(cause, RefusalCause::Quota | RefusalCause::ReadOnly) {
+            let least = if matches!(
+                cause,
+                RefusalCause::Quota | RefusalCause::TrafficQuota | RefusalCause::ReadOnly
+            ) {
                 Severity::Warning
             } else {
                 Severity::Critical

@@ -20,6 +20,7 @@ quorate_types::named! {
         Disk = "a disk was full",
         Memory = "there was no memory for them",
         Quota = "they exceeded the quota",
+        TrafficQuota = "they exceeded the quota of requests or connections",
         Connections = "too many connections were open",
         Unavailable = "the data was not available",
         Internal = "of an unexpected error",
