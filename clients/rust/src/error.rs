@@ -83,6 +83,12 @@ impl Error {
         matches!(self, Error::OutcomeUnknown { .. })
     }
 
+    /// Whether the cluster has rejected the call because it has no credentials.
+    #[must_use]
+    pub fn needs_login(&self) -> bool {
+        matches!(self, Error::Refused { source, .. } if Reason::UserNameEmpty.explains(source))
+    }
+
     /// The gRPC code from the server or the transport, if any.
     #[must_use]
     pub fn code(&self) -> Option<Code> {

@@ -101,9 +101,7 @@ fn advice(error: &Error) -> &'static str {
         Error::OutcomeUnknown { .. } => "; read the key before you try again",
         Error::Compacted { .. } => "; read the keys again, then watch from that revision on",
         Error::NoEndpoint => "; use --endpoints HOST:PORT",
-        Error::Refused { source, .. } if source.message().ends_with("user name is empty") => {
-            "; use --user NAME:PASSWORD"
-        }
+        _ if error.needs_login() => "; use --user NAME:PASSWORD",
         _ => "",
     }
 }

@@ -394,11 +394,13 @@ mod tests {
             endpoint: endpoint.to_owned(),
             status: Some(status(name, silent_ms)),
             error: None,
+            is_login_refused: false,
         };
         let gone = Endpoint {
             endpoint: "n3:1".to_owned(),
             status: None,
             error: Some("refused".to_owned()),
+            is_login_refused: false,
         };
         Survey::new(
             vec![gone, up("n2:1", "n2"), up("localhost:1", "n1"), up("n1:1", "n1")],

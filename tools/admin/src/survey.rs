@@ -6,7 +6,7 @@
 //!
 //! **Invariant:** it draws no conclusion; [`assess`] does.
 
-use crate::api::{Api, ApiRequest, NO_LOGIN, WRONG_LOGIN, decoded};
+use crate::api::{Api, ApiRequest, decoded};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::StatusCode;
@@ -46,13 +46,26 @@ pub struct Endpoint {
     pub endpoint: String,
     pub status: Option<NodeStatus>,
     pub error: Option<String>,
+    /// Whether the error is a missing or wrong login.
+    #[serde(skip)]
+    pub is_login_refused: bool,
+}
+
+/// Why a node has sent no page.
+struct PageError {
+    reason: String,
+    is_login_refused: bool,
 }
 
 impl Endpoint {
     async fn ask(connection: &ConnectionArgs, endpoint: String) -> Endpoint {
         match page(connection, &endpoint, "/v1/status").await {
-            Ok(status) => Endpoint { endpoint, status: Some(status), error: None },
-            Err(error) => Endpoint { endpoint, status: None, error: Some(error) },
+            Ok(status) => {
+                Endpoint { endpoint, status: Some(status), error: None, is_login_refused: false }
+            }
+            Err(PageError { reason, is_login_refused }) => {
+                Endpoint { endpoint, status: None, error: Some(reason), is_login_refused }
+            }
         }
     }
 
@@ -149,9 +162,11 @@ impl Survey {
     /// Fails if nothing is known because a node has refused the login, or its certificate is not
     /// trusted.
     pub(crate) fn check_login(&self) -> Result<(), Failure> {
-        for Endpoint { endpoint, error, .. } in self.endpoints.iter().filter(|_| !self.is_known()) {
+        for Endpoint { endpoint, error, is_login_refused, .. } in
+            self.endpoints.iter().filter(|_| !self.is_known())
+        {
             match error.as_deref() {
-                Some(error) if is_refused_login(error) => return Err(Failure::new(error)),
+                Some(error) if *is_login_refused => return Err(Failure::new(error)),
                 Some(error) if error.contains("invalid peer certificate") => {
                     return Err(Failure::Unreachable(format!(
                         "{endpoint}: {error}; check --cacert, and the names in the certificate"
@@ -261,8 +276,8 @@ pub(crate) async fn first_status(
     for (position, endpoint) in connection.endpoints().iter().enumerate() {
         match page::<NodeStatus>(connection, endpoint, "/v1/status").await {
             Ok(status) => return Ok((position, status)),
-            Err(error) if is_refused_login(&error) => return Err(Failure::new(error)),
-            Err(error) => failure = format!("{endpoint}: {error}"),
+            Err(error) if error.is_login_refused => return Err(Failure::new(error.reason)),
+            Err(error) => failure = format!("{endpoint}: {}", error.reason),
         }
     }
     Err(Failure::Unreachable(failure))
@@ -294,7 +309,7 @@ pub(crate) async fn redis_address_of(
 
     let endpoint = node.endpoint;
     Err(match node.error {
-        Some(error) if is_refused_login(&error) => Failure::new(error),
+        Some(error) if node.is_login_refused => Failure::new(error),
         Some(error) => Failure::Unreachable(format!(
             "{endpoint}: {error}; `quorate status` checks the connection"
         )),
@@ -310,21 +325,22 @@ async fn page<T: DeserializeOwned>(
     connection: &ConnectionArgs,
     endpoint: &str,
     path: &str,
-) -> Result<T, String> {
-    let api = Api::at(connection, Vec::new()).map_err(|failure| failure.to_string())?;
+) -> Result<T, PageError> {
+    let failed = |reason: String| PageError { reason, is_login_refused: false };
+    let api = Api::at(connection, Vec::new()).map_err(|failure| failed(failure.to_string()))?;
     let call = ApiRequest::get(path, connection.timeout.unwrap_or(TIMEOUT));
-    let response = api.send_to(endpoint, &call).await.map_err(|failure| failure.reason)?;
+    let response = api.send_to(endpoint, &call).await.map_err(|failure| failed(failure.reason))?;
     match response.status() {
-        StatusCode::OK | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => api
-            .body_of(&response)
-            .and_then(|body| decoded(&body))
-            .map_err(|failure| failure.to_string()),
-        status => Err(format!("HTTP status {}: is this a Quorate server?", status.as_u16())),
+        StatusCode::OK | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+            api.body_of(&response).and_then(|body| decoded(&body)).map_err(|failure| PageError {
+                reason: failure.to_string(),
+                is_login_refused: response.status() == StatusCode::UNAUTHORIZED,
+            })
+        }
+        status => {
+            Err(failed(format!("HTTP status {}: is this a Quorate server?", status.as_u16())))
+        }
     }
-}
-
-fn is_refused_login(error: &str) -> bool {
-    [WRONG_LOGIN, NO_LOGIN].contains(&error)
 }
 
 #[cfg(test)]
@@ -348,8 +364,12 @@ mod tests {
             let members = vec![MemberStatus { name: "n1".to_owned(), ..Default::default() }];
             let status =
                 NodeStatus { redis_address: Some(redis.to_owned()), members, ..Default::default() };
-            let endpoint =
-                Endpoint { endpoint: endpoint.to_owned(), status: Some(status), error: None };
+            let endpoint = Endpoint {
+                endpoint: endpoint.to_owned(),
+                status: Some(status),
+                error: None,
+                is_login_refused: false,
+            };
             let connection = Options::parse_from(["status"]).connection;
             let survey =
                 Survey::new(vec![endpoint], Vec::new()).with_redis_ports(&connection).await;

@@ -302,7 +302,7 @@ async fn submit(
         let url = format!("{}/v1/sagas/{path}", nodes[next % nodes.len()]);
         let why = match send(client, method, &url, body.to_owned()).await {
             Ok((200 | 202, _)) => return Ok(since.elapsed()),
-            Ok((409, body)) if body.contains("the saga has ended") => return Ok(since.elapsed()),
+            Ok((409, body)) if has_ended(&body) => return Ok(since.elapsed()),
             Ok((status, body)) => format!("HTTP status {status}: {body}"),
             Err(error) => error,
         };
@@ -312,6 +312,11 @@ async fn submit(
         next += 1;
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// Whether the body of an error says that the saga has ended.
+fn has_ended(body: &str) -> bool {
+    serde_json::from_str::<Value>(body).is_ok_and(|error| error["code"] == "saga_ended")
 }
 
 /// Returns the status and the body of the response.
