@@ -428,11 +428,7 @@ impl Store for RedisStore {
         let keyspace = self.current().get(database).cloned();
         let keyspace =
             keyspace.ok_or_else(|| CommandFailure::from(RequestFailure::NoKeyspace).reply())?;
-        let led = if only_led {
-            own_shards::led_shards(&self.inner.handle, &keyspace).await
-        } else {
-            Ok(None)
-        };
+        let led = if only_led { keyspace.led_shards().await } else { Ok(None) };
         let led = led.map_err(|failure| CommandFailure::from(failure).reply())?;
         let (out, chunks) = crate::pipe::pipe();
         let writing = tokio::spawn(async move {

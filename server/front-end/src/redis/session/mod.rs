@@ -313,7 +313,7 @@ impl RedisSession {
         }
 
         let only_shards = match self.lists_only_own_shards && pending.is_none() {
-            true => Box::pin(own_shards(&self.store.handle, keyspace, &request)).await?,
+            true => Box::pin(own_shards(keyspace, &request)).await?,
             false => None,
         };
         let explain = |failure| explain(failure, keyspace, is_read, max_staleness, may_be_ahead);

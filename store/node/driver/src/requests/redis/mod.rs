@@ -149,6 +149,33 @@ impl Keyspace {
         (response, pending.arrived_at.elapsed())
     }
 
+    /// The shards that this node leads. `None` unless the keyspace has several ones with a leader.
+    ///
+    /// # Errors
+    /// If a shard has no leader within the request timeout.
+    pub async fn led_shards(&self) -> Result<Option<Vec<usize>>, RequestFailure> {
+        if !self.level().has_leader() || self.shards().nth(1).is_none() {
+            return Ok(None);
+        }
+
+        let find = async {
+            let mut own = Vec::new();
+            for shard in self.shards() {
+                let mut status = shard.status();
+                let led = status.wait_for(|status| status.leader.is_some()).await;
+                if led.map_err(|_| RequestFailure::NoLeader)?.leader == Some(self.node.me) {
+                    own.push(shard.number());
+                }
+            }
+            Ok(Some(own))
+        };
+
+        // The timer is large, and most requests do not need it.
+        let timeout = self.node.config.timing.request_timeout();
+        let found = Box::pin(tokio::time::timeout(timeout, find)).await;
+        found.unwrap_or(Err(RequestFailure::NoLeader))
+    }
+
     /// Runs one router for a request. If a fence refuses the request, it is not repeated.
     async fn execute_once(
         &self,
