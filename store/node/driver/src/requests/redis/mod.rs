@@ -57,7 +57,8 @@ pub struct RedisOptions<'a> {
     /// Unblocks a [blocking command](quorate_redis_data::Spec::is_blocking). Then its response is
     /// empty, unless it was served at that moment.
     pub unblocked: Option<oneshot::Receiver<()>>,
-    /// Restricts `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` to these shards.
+    /// Restricts `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` to these shards. If the request continues
+    /// in a converted keyspace, the [led shards](Keyspace::led_shards) of that one replace them.
     pub only_shards: Option<Vec<usize>>,
     /// An output: the node adds the time that shards with a leader have spent executing the
     /// request. Time in queues and waits for commits does not count.
@@ -233,12 +234,22 @@ impl Keyspace {
                     "a request continues in the converted keyspace"
                 );
                 current = successor;
+                let lists_own_shards = options.only_shards.is_some();
                 // What the session has seen says nothing about the new logs.
                 let RedisOptions { max_staleness, quorum, unblocked, .. } = std::mem::take(options);
                 *options =
                     RedisOptions { max_staleness, quorum, unblocked, ..RedisOptions::default() };
                 if let Some(response) = retry.on_replaced() {
                     break Ok(response);
+                }
+
+                // A client of Redis Cluster adds up the keys of all primaries. The new keyspace has
+                // other shards and leaders.
+                if lists_own_shards {
+                    match current.led_shards().await {
+                        Ok(led) => options.only_shards = led,
+                        Err(failure) => break retry.end_with(failure),
+                    }
                 }
             }
         };
