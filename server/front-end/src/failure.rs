@@ -243,6 +243,7 @@ fn cause_of_reply(error: &[u8], is_of_script: bool) -> (RefusalCause, Cow<'stati
             | Redis::NoLeaderboard
             | Redis::NoPermission
             | Redis::NoScript
+            | Redis::NoStrict
             | Redis::NotBusy
             | Redis::SessionLost
             | Redis::Spread

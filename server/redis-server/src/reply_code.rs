@@ -28,6 +28,7 @@ quorate_types::named! {
         NoLeaderboard = "NOLEADERBOARD",
         NoPermission = "NOPERM",
         NoScript = "NOSCRIPT",
+        NoStrict = "NOSTRICT",
         NotBusy = "NOTBUSY",
         OutOfMemory = "OOM",
         Quota = "QUOTA",

@@ -20,8 +20,16 @@ const NOT_THE_COMMAND: [&str; 3] = [
     "ERR The user executing the script",
 ];
 /// The codes of permanent errors.
-const REJECTIONS: [&str; 7] =
-    ["ERR", "WRONGTYPE", "CROSSSLOT", "IDREUSED", "NOLEADERBOARD", "SPREAD", "TOOLARGE"];
+const REJECTIONS: [&str; 8] = [
+    "ERR",
+    "WRONGTYPE",
+    "CROSSSLOT",
+    "IDREUSED",
+    "NOLEADERBOARD",
+    "NOSTRICT",
+    "SPREAD",
+    "TOOLARGE",
+];
 /// The fixed text of Redis, which has no code for this error.
 const NO_SUCH_KEY: &str = "ERR no such key";
 
@@ -132,13 +140,7 @@ pub(crate) enum Subject {
 const SUBJECTS: [(Subject, &[&str]); 3] = [
     (
         Subject::Command,
-        &[
-            "unknown command",
-            "unknown redis command",
-            "unknown subcommand",
-            "wrong number of arg",
-            "exec.strict",
-        ],
+        &["unknown command", "unknown redis command", "unknown subcommand", "wrong number of arg"],
     ),
     (Subject::Key, &["wrongtype", "hash value is not", "crossslot"]),
     (
@@ -162,8 +164,10 @@ const SUBJECTS: [(Subject, &[&str]); 3] = [
 
 impl Subject {
     pub(crate) fn of(rejection: &str) -> Subject {
-        if code_of(rejection) == "IDREUSED" {
-            return Subject::Argument;
+        match code_of(rejection) {
+            "IDREUSED" => return Subject::Argument,
+            "NOSTRICT" => return Subject::Command,
+            _ => {}
         }
 
         let rejection = rejection.to_ascii_lowercase();
@@ -192,6 +196,7 @@ mod tests {
             Some(Subject::Unknown),
         );
         check("IDREUSED any text", Some(Subject::Argument));
+        check("NOSTRICT any text", Some(Subject::Command));
         check("TOOLARGE any text", Some(Subject::Unknown));
         check("SPREAD this leaderboard has shards", Some(Subject::Unknown));
         check(

@@ -102,7 +102,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if is_strict && commands.len() < server_commands.len() {
             // They run after the transaction, so their errors could not abort it.
             return Some(Reply::error(
-                "ERR EXEC.STRICT takes only commands with keys, and no scripts",
+                "NOSTRICT EXEC.STRICT takes only commands with keys, and no scripts",
             ));
         }
         self.execute_transaction(watched, commands, &server_commands, is_strict).await

@@ -52,13 +52,13 @@ impl Strict {
     ) -> Result<Strict, Reply> {
         if !context.shards().have_leaders {
             return Err(Reply::error(
-                "ERR EXEC.STRICT needs a linearizable or sequential keyspace",
+                "NOSTRICT EXEC.STRICT needs a linearizable or sequential keyspace",
             ));
         }
         // A shard could not undo the others, or would not get them.
         if commands.iter().any(|command| command.runs_script() || command.keys().next().is_none()) {
             return Err(Reply::error(
-                "ERR EXEC.STRICT takes only commands with keys, and no scripts",
+                "NOSTRICT EXEC.STRICT takes only commands with keys, and no scripts",
             ));
         }
         let mut names = BTreeSet::new();

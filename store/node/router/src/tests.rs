@@ -740,9 +740,9 @@ fn a_strict_transaction_aborts_after_an_error_even_in_one_shard() {
         let error = refused(Refusal::Error(Reply::error("ERR no")));
         test.round(&["0 commit [0: incr b; set b 1]"], [error]).ends_with_error("ERR no");
     }
-    strict(LEADERLESS, "incr b").ends_with_error("ERR EXEC.STRICT needs");
-    strict(SHARDED, "eval x 1 b").ends_with_error("ERR EXEC.STRICT takes");
-    strict(SHARDED, "incr b; flushall").ends_with_error("ERR EXEC.STRICT takes");
+    strict(LEADERLESS, "incr b").ends_with_error("NOSTRICT EXEC.STRICT needs");
+    strict(SHARDED, "eval x 1 b").ends_with_error("NOSTRICT EXEC.STRICT takes");
+    strict(SHARDED, "incr b; flushall").ends_with_error("NOSTRICT EXEC.STRICT takes");
 }
 
 #[test]
