@@ -5,7 +5,7 @@
 
 use quorate_http::ErrorCode;
 use quorate_node::RefusalCause::{self, *};
-use quorate_redis_data::ResourceLimit;
+use quorate_redis_data::{ResourceLimit, errors};
 use quorate_redis_server::{CommandFailure, ReplyCode, is_maxmemory, root_error};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, RequestFailure};
@@ -227,10 +227,17 @@ fn cause_of_reply(error: &[u8], is_of_script: bool) -> (RefusalCause, Cow<'stati
         (if is_of_script { Quota } else { cause }, Cow::Borrowed(limit.reason()))
     };
 
+    // The scripts of applications use codes such as `BUSY` for their own errors.
+    let is_ours = |text: &str| !is_of_script || error.starts_with(text.as_bytes());
+
     match ReplyCode::parse(error) {
         Some(Redis::OutOfMemory) if is_maxmemory(error) => full(Memory, ResourceLimit::Memory),
-        Some(Redis::Misconfigured) => full(Disk, ResourceLimit::Disk),
-        Some(Redis::Busy) => (Overloaded, "BUSY Redis is busy running a script".into()),
+        Some(Redis::Misconfigured) if is_ours(ResourceLimit::Disk.reason()) => {
+            full(Disk, ResourceLimit::Disk)
+        }
+        Some(Redis::Busy) if is_ours(errors::SCRIPT_RUNS) => {
+            (Overloaded, "BUSY Redis is busy running a script".into())
+        }
         Some(
             code @ (Redis::BusyGroup
             | Redis::BusyKey
@@ -255,10 +262,13 @@ fn cause_of_reply(error: &[u8], is_of_script: bool) -> (RefusalCause, Cow<'stati
         _ if is_of_script => (Client, "an error of a script".into()),
         Some(Redis::OutOfMemory) => (Memory, whole()),
         Some(Redis::TryAgain) => (Unavailable, whole()),
-        // The node has these as a `CommandFailure`, so no shard should send them.
+        // `BUSY` and `MISCONF` have matched above. The node has the others as a `CommandFailure`,
+        // so no shard should send them.
         Some(
-            Redis::ClusterDown
+            Redis::Busy
+            | Redis::ClusterDown
             | Redis::Loading
+            | Redis::Misconfigured
             | Redis::NoAuth
             | Redis::Quota
             | Redis::ReadOnly
@@ -284,6 +294,9 @@ mod tests {
         check("NOGROUP No such key 'secret'", false, Client, "NOGROUP");
         check("NEWCODE it has failed", false, Internal, "NEWCODE it has failed");
         check("NEWCODE secret", true, Client, "an error of a script");
+        check("BUSY the lock is held", true, Client, "an error of a script");
+        check("MISCONF no such tenant", true, Client, "an error of a script");
+        check(errors::SCRIPT_RUNS, true, Overloaded, "BUSY Redis is busy running a script");
         check(memory, false, Memory, memory);
         check(&format!("{memory} secret"), true, Quota, memory);
         check(&format!("NOGROUP {memory}"), false, Client, "NOGROUP");

@@ -17,12 +17,14 @@ pub(crate) enum Failure {
 const SPREAD: &str = "SPREAD the players of this leaderboard are in several shards: write with LB.ADD and LB.REM, read \
                       with LB commands, ZSCORE, ZREVRANK or ZREVRANGE, and use neither MULTI nor scripts (docs/reference/limits.md)";
 
-/// Errors of Redis itself that other crates must recognize. They have only the code `ERR`, but
+/// Errors of Redis itself that other crates must recognize. Their codes do not identify them, but
 /// their texts never change.
 pub mod known {
     pub const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
     pub const FIELD_NOT_INTEGER: &str = "ERR hash value is not an integer";
     pub const NO_LIBRARY: &str = "ERR Library not found";
+    pub const SCRIPT_RUNS: &str =
+        "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
 }
 
 impl Failure {

@@ -63,11 +63,7 @@ impl WhileBusy {
     /// Decides about a request that has waited for long.
     #[must_use]
     pub fn of(request: &ShardRequest) -> WhileBusy {
-        let busy = || {
-            Reply::error(
-                "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
-            )
-        };
+        let busy = || Reply::error(quorate_redis_data::errors::SCRIPT_RUNS);
         match request {
             // It waits in any case.
             request if request.waiting().is_some() => WhileBusy::Wait,
