@@ -351,3 +351,35 @@ async fn a_refusal_is_recorded_alike_over_each_protocol_with_and_without_a_login
     // Each one mostly waits for the monitor of its node.
     futures_util::future::join_all(checks).await;
 }
+
+/// Sends Redis commands at once as `ann`. Returns what the node has recorded after a last `PING`.
+async fn records_of_pipeline(commands: &[u8]) -> Records {
+    let node = Node::start(Protocol::Redis, true).await;
+    let mut socket = BufReader::new(TcpStream::connect(node.redis_address).await.unwrap());
+    assert!(redis(&mut socket, &["AUTH", "ann", "annpw"]).await);
+
+    socket.write_all(&[commands, b"PING\r\n".as_slice()].concat()).await.unwrap();
+    let mut reply = String::new();
+    while reply != "+PONG\r\n" {
+        reply.clear();
+        assert_ne!(socket.read_line(&mut reply).await.unwrap(), 0, "the connection was closed");
+    }
+
+    let records = node.records();
+    node.close().await;
+    records
+}
+
+/// The records after one command of `ann` was denied because of the key `z`.
+fn one_denial() -> Records {
+    Records {
+        errors: [(("redis".to_owned(), ResponseOutcome::ClientError), 1)].into(),
+        failed_logins: 0,
+        refusals: vec![(Some("ann".to_owned()), true)],
+    }
+}
+
+#[tokio::test]
+async fn a_denied_transaction_in_a_pipeline_is_recorded_once() {
+    assert_eq!(records_of_pipeline(b"MULTI\r\nGET z\r\nEXEC\r\n").await, one_denial());
+}

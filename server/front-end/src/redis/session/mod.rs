@@ -437,7 +437,12 @@ impl RedisSession {
         commands: Vec<Command>,
         is_strict: bool,
     ) -> Result<Response, CommandFailure> {
-        if let Some(refusal) = commands.iter().find_map(|command| self.reject(0, command)) {
+        if Command::are_merged(&commands) {
+            // The connection sends the parts again, and the rejection is recorded then.
+            if commands.iter().any(|command| self.check(command).is_err()) {
+                return Ok(Response::Replies(vec![Reply::NullArray]));
+            }
+        } else if let Some(refusal) = commands.iter().find_map(|command| self.reject(0, command)) {
             return Ok(Response::Replies(vec![refusal]));
         }
         let databases =
@@ -770,6 +775,7 @@ impl Session for RedisSession {
 
     async fn execute(&mut self, request: Request) -> Result<Response, CommandFailure> {
         self.summary.begin(&request);
+        let is_merged = Command::are_merged(request.commands());
         let response = match self.begun.take() {
             Some((index, admission)) => self.execute_admitted(index, request, admission).await,
             None if request.waiting().is_some() => {
@@ -777,8 +783,23 @@ impl Session for RedisSession {
             }
             None => self.execute_any(request).await,
         };
-        self.record_response(response.as_ref());
+
+        if is_merged && is_sent_separately(response.as_ref()) {
+            self.summary.clear();
+        } else {
+            self.record_response(response.as_ref());
+        }
         response
+    }
+}
+
+/// Whether the connection sends the parts of merged transactions again after this response. No
+/// client gets it, so it does not count.
+fn is_sent_separately(response: Result<&Response, &CommandFailure>) -> bool {
+    match response {
+        Ok(Response::Replies(replies)) => !matches!(replies[..], [Reply::Array(_)]),
+        Ok(Response::Watching(_)) => false,
+        Err(failure) => matches!(failure, CommandFailure::OverQuota(_)),
     }
 }
 
