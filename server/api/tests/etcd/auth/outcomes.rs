@@ -383,3 +383,8 @@ fn one_denial() -> Records {
 async fn a_denied_transaction_in_a_pipeline_is_recorded_once() {
     assert_eq!(records_of_pipeline(b"MULTI\r\nGET z\r\nEXEC\r\n").await, one_denial());
 }
+
+#[tokio::test]
+async fn a_denied_watch_is_audited_with_the_key_that_was_denied() {
+    assert_eq!(records_of_pipeline(b"WATCH a z\r\n").await, one_denial());
+}

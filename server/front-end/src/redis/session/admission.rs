@@ -83,16 +83,24 @@ impl RedisSession {
         })
     }
 
-    /// Checks whether the user may learn that these keys have changed.
-    pub(super) fn may_watch<'a>(
-        &self,
+    /// Checks whether the user may learn that these keys have changed. If not, records that for
+    /// the command with this name, with the first key that is denied.
+    pub(super) fn check_watched<'a>(
+        &mut self,
+        name: &str,
         mut keys: impl Iterator<Item = (u16, &'a Bytes)>,
     ) -> Result<(), CommandFailure> {
-        let may_read = |(database, key): (u16, &Bytes)| {
-            self.access
-                .has(&self.databases, self.databases.index(database), |rights| rights.may_read(key))
-        };
-        if keys.all(may_read) { Ok(()) } else { Err(CommandFailure::KeyNotPermitted) }
+        let denied = keys.find(|(database, key)| {
+            let keyspace_index = self.databases.index(*database);
+            !self.access.has(&self.databases, keyspace_index, |rights| rights.may_read(key))
+        });
+        let Some((database, key)) = denied else { return Ok(()) };
+
+        let refusal = CommandFailure::KeyNotPermitted;
+        let failure = Failure { keys: vec![key.clone()], ..Failure::of_command(refusal) };
+        let label = self.summary.take_label(0);
+        self.record_failure(label, name, database, failure);
+        Err(refusal)
     }
 
     /// Counts requests and this connection for the quotas of a keyspace. After an error, await

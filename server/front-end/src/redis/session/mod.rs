@@ -245,13 +245,14 @@ impl RedisSession {
         match request {
             Request::Commands(commands) => self.execute_commands(commands).await,
             Request::Watch(keys) => {
-                self.may_watch(keys.iter().map(|(database, key)| (*database, key)))?;
+                self.check_watched("watch", keys.iter().map(|(database, key)| (*database, key)))?;
                 let keyspace_index =
                     keys.first().map_or(0, |(database, _)| self.databases.index(*database));
                 self.execute_in(keyspace_index, Request::Watch(keys)).await
             }
             Request::Transaction { watched, commands, is_strict } => {
-                self.may_watch(watched.iter().map(|watched| (watched.database, &watched.key)))?;
+                let keys = watched.iter().map(|watched| (watched.database, &watched.key));
+                self.check_watched("exec", keys)?;
                 self.execute_transaction(watched, commands, is_strict).await
             }
             Request::Requeue { .. } => unreachable!("it was executed above"),
