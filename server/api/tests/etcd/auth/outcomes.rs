@@ -388,3 +388,11 @@ async fn a_denied_transaction_in_a_pipeline_is_recorded_once() {
 async fn a_denied_watch_is_audited_with_the_key_that_was_denied() {
     assert_eq!(records_of_pipeline(b"WATCH a z\r\n").await, one_denial());
 }
+
+#[tokio::test]
+async fn a_password_that_is_no_text_is_a_failed_login() {
+    let login = b"*3\r\n$4\r\nAUTH\r\n$4\r\nroot\r\n$1\r\n\xff\r\n";
+    let refusals = vec![(Some("root".to_owned()), false)];
+    let expect = Records { failed_logins: 1, refusals, ..Records::default() };
+    assert_eq!(records_of_pipeline(login).await, expect);
+}

@@ -137,6 +137,12 @@ impl RedisSession {
         }
     }
 
+    fn record_failed_login(&self, principal: &Principal) {
+        let failure = Failure::refused(Cause::LoginFailed, ReplyCode::WrongPassword.name());
+        let request = outcome::Request { principal: Some(principal), ..self.request("AUTH", None) };
+        outcome::record(request, Outcome::Failed(&failure));
+    }
+
     fn command_event(&self, command: &Command) -> AuditEvent {
         let keys = command.keys().map(|key| audit_name(key)).collect();
         self.audit_event(command.spec().name, command.database(), keys)
@@ -644,6 +650,9 @@ impl Session for RedisSession {
         }
 
         let (Ok(name), Ok(password)) = (str::from_utf8(user), str::from_utf8(password)) else {
+            let known = str::from_utf8(user).ok().filter(|name| auth.user(name).is_some());
+            let proof = Proof::WrongPassword(known.map(str::to_owned));
+            self.record_failed_login(&Principal { address: self.access.principal.address, proof });
             return Err(AuthFailure::Wrong);
         };
         let claim = Claim {
@@ -664,10 +673,7 @@ impl Session for RedisSession {
 
         let Some(user) = principal.user(auth) else {
             tracing::info!(user = principal.claimed_name(), "login failed: wrong password");
-            let failure = Failure::refused(Cause::LoginFailed, ReplyCode::WrongPassword.name());
-            let request =
-                outcome::Request { principal: Some(&principal), ..self.request("AUTH", None) };
-            outcome::record(request, Outcome::Failed(&failure));
+            self.record_failed_login(&principal);
             return Err(AuthFailure::Wrong);
         };
 
