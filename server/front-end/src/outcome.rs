@@ -99,10 +99,27 @@ fn add_sample(request: Request<'_>, keyspace: &Keyspace, count: usize) {
     request.handle.meters().clients.add_requests(requester, count as u64 * CLIENT_SAMPLED_ONE_IN);
 }
 
+fn count_failed_login(request: Request<'_>) {
+    // Users belong to the default keyspace. Health does not see this count.
+    let keyspace = request.handle.default_keyspace();
+    keyspace.responses().add_failed_login();
+
+    let count = keyspace.responses().failed_logins();
+    if is_logged(count) {
+        let user = request.principal.and_then(Principal::claimed_name);
+        tracing::info!(user, count, "login failed: wrong password; the audit log has the others");
+    }
+}
+
+/// Whether the failed login with this number gets a line in the node's log. Anybody can cause
+/// thousands in a second, so these lines become ever rarer.
+fn is_logged(count: u64) -> bool {
+    count.is_power_of_two()
+}
+
 fn record_failure(request: Request<'_>, failure: &Failure) {
     if failure.cause == Cause::LoginFailed {
-        // Users belong to the default keyspace. Health does not see this count.
-        request.handle.default_keyspace().responses().add_failed_login();
+        count_failed_login(request);
     } else if let Some(keyspace) = request.keyspace {
         keyspace.count_errors(request.command, failure.cause.for_health(), 1, &failure.quote);
     }
@@ -116,5 +133,16 @@ fn record_failure(request: Request<'_>, failure: &Failure) {
             outcome: failure.audit_outcome(),
             ..principal.audit_event(request.action)
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_logged;
+
+    #[test]
+    fn failed_logins_cannot_flood_the_log() {
+        assert!(is_logged(1));
+        assert_eq!((1..=1_000_000).filter(|count| is_logged(*count)).count(), 20);
     }
 }

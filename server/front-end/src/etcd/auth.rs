@@ -125,7 +125,6 @@ pub(super) async fn authenticate(
     .await?;
     if principal.name().is_none() {
         let user = principal.claimed_name();
-        tracing::info!(user, "login failed: wrong password");
         let error =
             if is_newest { error::auth_failed() } else { error::auth_failed_without_majority() };
         return Err(error

@@ -672,7 +672,6 @@ impl Session for RedisSession {
             .map_err(|_| AuthFailure::CommandFailure(RequestFailure::Overloaded.into()))?;
 
         let Some(user) = principal.user(auth) else {
-            tracing::info!(user = principal.claimed_name(), "login failed: wrong password");
             self.record_failed_login(&principal);
             return Err(AuthFailure::Wrong);
         };
