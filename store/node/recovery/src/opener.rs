@@ -218,7 +218,7 @@ impl Opener {
         let is_damaged = has_lost && !self.plan.allows_data_loss;
         write.loss = Some(if is_damaged { Loss::of_terms(Term(1), true) } else { Loss::default() })
             .filter(|new| *new != loss);
-        tracing::debug!(keyspace = keyspace.name, shard = %id, entries = entries.len(), "opened");
+        tracing::debug!(keyspace = keyspace.name, group = id.0, entries = entries.len(), "opened");
 
         let mut protocol = keyspace.protocol(&self.plan.leaderless);
         protocol.max_recent_bytes /= usize::from(keyspace.shard_count()); // for all shards

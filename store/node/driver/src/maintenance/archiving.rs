@@ -193,7 +193,11 @@ impl Session<'_> {
                         self.node.set_archived(Some(group), Some(upto));
                     }
                     Effect::Gap { group, since_ms } => {
-                        tracing::warn!(shard = %group, since_ms, "the backup has a gap, and continues with a new snapshot");
+                        tracing::warn!(
+                            group = group.0,
+                            since_ms,
+                            "the backup has a gap, and continues with a new snapshot"
+                        );
                     }
                 }
             }

@@ -9,6 +9,7 @@ use crate::replication::log_thread::{LogJob, LogSender};
 use crate::replication::maintenance_job::MaintenanceJob;
 use crate::runtime::handle::HandleInner;
 use crate::runtime::inbox::Event;
+use crate::runtime::peer_directory::PeerDirectory;
 use crate::runtime::shard_handle::ShardHandle;
 use crate::runtime::shared::{NodeFailure, NodeShared};
 use quorate_node::{ChunkRequest, Input, LogRequest, SnapshotReader};
@@ -80,7 +81,7 @@ impl Maintenance {
             let done = match jobs.recv_timeout(CHECK_INTERVAL) {
                 Ok(MaintenanceJob::ReadSnapshot { group, request }) => {
                     if let Some(maintained) = self.groups.get_mut(&group) {
-                        read_snapshot(maintained, &request);
+                        read_snapshot(maintained, &request, &self.node.peer_directory);
                     }
                     Ok(())
                 }
@@ -129,7 +130,13 @@ impl Maintenance {
             .zip(location)
             .map(|(reader, location)| reader.read(location, max_bytes));
         let entries = read.unwrap_or(Ok(Vec::new())).unwrap_or_else(|error| {
-            tracing::error!(keyspace = shard.group.name(), %error, "cannot read the log for a member");
+            tracing::error!(
+                keyspace = shard.group.name(),
+                group = group.0,
+                member = self.node.peer_directory.name_of(to),
+                %error,
+                "cannot read the log for a member"
+            );
             Vec::new()
         });
         shard.inbox.complete(Event::Input(Input::LogRead { group, to, first, entries }));
@@ -195,19 +202,29 @@ impl Maintenance {
     }
 }
 
-fn read_snapshot(maintained: &mut Maintained, request: &ChunkRequest) {
+fn read_snapshot(
+    maintained: &mut Maintained,
+    request: &ChunkRequest,
+    peer_directory: &PeerDirectory,
+) {
     let to = request.to;
+    let keyspace = maintained.shard.group.name();
+    let group = maintained.shard.group.id.0;
+    let member = peer_directory.name_of(to);
+
     let read = maintained.snapshots.read(&maintained.shard.group.stored(), request);
     let chunk = read.unwrap_or_else(|error| {
-        tracing::error!(keyspace = maintained.shard.group.name(), %error, "cannot read a snapshot");
+        tracing::error!(keyspace, group, member, %error, "cannot read a snapshot");
         None
     });
     if let Some(chunk) = chunk.as_ref().filter(|_| request.index.is_none()) {
-        tracing::info!(keyspace = maintained.shard.group.name(), %to, index = %chunk.meta.index, "sending a snapshot to a member");
+        let index = chunk.meta.index.0;
+        tracing::info!(keyspace, group, member, index, "sending a snapshot to a member");
     }
     if chunk.as_ref().is_some_and(|chunk| chunk.last) {
-        tracing::info!(keyspace = maintained.shard.group.name(), %to, "sent the last chunk of a snapshot");
+        tracing::info!(keyspace, group, member, "sent the last chunk of a snapshot");
     }
+
     let input = Input::SnapshotRead { group: maintained.shard.group.id, to, chunk };
     maintained.shard.inbox.complete(Event::Input(input));
 }

@@ -545,7 +545,8 @@ impl Executor {
             Effect::Became { group, role, term, leader } => self.on_role(group, role, term, leader),
             Effect::Ignored { group, from, what } => {
                 let keyspace = self.group(group).map(|shared| shared.name());
-                tracing::warn!(keyspace, peer = %from, %what, "ignored an invalid message from a peer");
+                let member = self.node.peer_directory.name_of(from);
+                tracing::warn!(keyspace, group = group.0, member, %what, "ignored an invalid message from a peer");
             }
             Effect::Diverged { group, index } => self.on_diverged(group, index),
         }
@@ -599,7 +600,8 @@ impl Executor {
 
     fn log_line(&self, group: GroupId, line: Option<Line>) {
         if let Some(line) = line {
-            line.write(self.group(group).map(|shared| shared.name()).as_deref());
+            let keyspace = self.group(group).map(|shared| shared.name());
+            line.write(keyspace.as_deref(), &self.node.peer_directory);
         }
     }
 
@@ -622,7 +624,14 @@ impl Executor {
     fn on_role(&mut self, group: GroupId, role: Role, term: Term, leader: Option<NodeId>) {
         let leads = role == Role::Leader;
         if let Some(shared) = self.group(group) {
-            tracing::info!(keyspace = shared.name(), group = group.0, ?role, %term, leader = ?leader, "role");
+            tracing::info!(
+                keyspace = shared.name(),
+                group = group.0,
+                ?role,
+                %term,
+                leader = leader.map(|id| self.node.peer_directory.name_of(id)),
+                "role"
+            );
             shared.status.send_modify(|status| {
                 status.role = Some(role);
                 status.term = term;
@@ -677,26 +686,31 @@ impl Executor {
                     .store(round_trip_us, Ordering::Relaxed);
             }
             monitor::Effect::MemberChanged { member, state: MemberState::Alive } => {
-                tracing::info!(%member, "a member responds again");
+                let member = self.node.peer_directory.name_of(member);
+                tracing::info!(member, "a member responds again");
             }
             monitor::Effect::MemberChanged { member, state } => {
-                // In the log, "dead" is the mark that begins a repair.
-                tracing::info!(%member, confirmed = state == MemberState::Dead, "a member does not respond");
+                let member = self.node.peer_directory.name_of(member);
+                // In the log, "dead" is the mark that begins a re-replication.
+                let confirmed = state == MemberState::Dead;
+                tracing::info!(member, confirmed, "a member does not respond");
             }
             monitor::Effect::ClockChanged { member, ahead_ms } => self.log_clock(member, ahead_ms),
             monitor::Effect::DiskBecameLow { member } => {
-                tracing::error!(%member, "the disk of a member is almost full: writes that add data are rejected on all nodes");
+                let member = self.node.peer_directory.name_of(member);
+                tracing::error!(
+                    member,
+                    "the disk of a member is almost full: writes that add data are rejected on all nodes"
+                );
             }
         }
     }
 
     fn log_clock(&self, id: NodeId, ahead_ms: i64) {
-        let members = self.node.peer_directory.members();
-        let member =
-            members.iter().find(|member| member.id == id).map_or("", |member| &member.name);
+        let member = self.node.peer_directory.name_of(id);
         if ahead_ms == 0 {
             tracing::info!(member, "the wall clock of a member is right again");
-        } else if members.len() > 2 {
+        } else if self.node.peer_directory.members().len() > 2 {
             tracing::warn!(
                 member,
                 ahead_ms,

@@ -240,11 +240,7 @@ impl Peers {
     }
 
     fn log_changes(&self, routes: &BTreeMap<NodeId, Route>) {
-        let name = |id: NodeId| {
-            let mut members = self.node.peer_directory.members().into_iter();
-            let named = members.find(|member| member.id == id && !member.name.is_empty());
-            named.map_or_else(|| id.to_string(), |member| member.name)
-        };
+        let name = |id: NodeId| self.node.peer_directory.name_of(id);
         for (to, route) in routes.iter().filter(|(to, route)| route.via != self.detours.via(**to)) {
             let member = name(*to);
             if let Some(via) = route.via.map(name) {

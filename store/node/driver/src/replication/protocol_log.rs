@@ -6,6 +6,7 @@
 //! **Invariant:** in each [`REPEAT_INTERVAL`], an event is logged once for each group, peer and
 //! term. Writes and heartbeats of a member that keeps up are never logged.
 
+use crate::runtime::peer_directory::PeerDirectory;
 use quorate_consensus::raft::{Body, Message};
 use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
 use std::collections::BTreeMap;
@@ -36,10 +37,11 @@ pub struct Line {
 }
 
 impl Line {
-    pub fn write(&self, keyspace: Option<&str>) {
+    pub fn write(&self, keyspace: Option<&str>, peer_directory: &PeerDirectory) {
         let Line { event, group, peer, term, index } = self;
         let index = index.map(|index| index.0);
-        tracing::debug!(keyspace, group = group.0, %peer, %term, index, "{event}");
+        let member = peer_directory.name_of(*peer);
+        tracing::debug!(keyspace, group = group.0, member, %term, index, "{event}");
     }
 }
 

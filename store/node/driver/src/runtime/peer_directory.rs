@@ -177,6 +177,16 @@ impl PeerDirectory {
         self.known(|known| known.list().bootstrap_id)
     }
 
+    /// How the log refers to a node: by its name, or by its id while it has none.
+    pub fn name_of(&self, id: NodeId) -> String {
+        let state = self.state.hold();
+        let ClusterMetadata { present, removed, .. } = &**state.known.list();
+        let member =
+            present.get(&id).or_else(|| removed.get(&id)).or_else(|| state.configured.get(&id));
+        let named = member.filter(|member| !member.name.is_empty());
+        named.map_or_else(|| id.to_string(), |member| member.name.clone())
+    }
+
     /// All members, including this one.
     pub fn members(&self) -> Vec<Member> {
         let state = self.state.hold();
@@ -298,6 +308,16 @@ mod tests {
         let expect: BTreeMap<_, Vec<String>> =
             expect.iter().map(|(id, all)| (NodeId(*id), addresses(all))).collect();
         assert_eq!(peer_directory.addresses(), expect);
+    }
+
+    #[test]
+    fn a_node_without_a_name_is_called_by_its_id() {
+        let members = [Member::new(NodeId(1), "a", "a:1"), member(2)];
+        let peer_directory = PeerDirectory::new(NodeId(1), &members, false);
+        assert_eq!(peer_directory.name_of(NodeId(1)), "a");
+        for id in [NodeId(2), NodeId(3)] {
+            assert_eq!(peer_directory.name_of(id), id.to_string());
+        }
     }
 
     #[test]

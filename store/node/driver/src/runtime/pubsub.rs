@@ -240,7 +240,7 @@ impl PubSub {
         for (to, message) in messages {
             let len_bytes = message.len_bytes();
             if outbox.len_bytes + len_bytes > WAITING_LEN_MAX_BYTES && !outbox.messages.is_empty() {
-                tracing::debug!(%to, "dropped a pub/sub message: too many wait to be sent");
+                tracing::debug!(member = %to, "dropped a pub/sub message: too many wait to be sent");
                 continue;
             }
             outbox.len_bytes += len_bytes;
@@ -286,7 +286,7 @@ impl PubSub {
             waiting_len_bytes == 0 || waiting_len_bytes + len_bytes <= WAITING_LEN_MAX_BYTES;
         if !has_capacity || self.jobs.try_send(Job::Receive(from, message)).is_err() {
             self.received_len_bytes.fetch_sub(len_bytes, Ordering::Relaxed);
-            tracing::debug!(%from, "dropped a pub/sub message: too many wait for their delivery");
+            tracing::debug!(member = %from, "dropped a pub/sub message: too many wait for their delivery");
         }
     }
 

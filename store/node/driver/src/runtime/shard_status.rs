@@ -7,26 +7,27 @@ use quorate_node::ShardStatus;
 
 pub fn publish_status(shared: &GroupShared, status: ShardStatus, peer_directory: &PeerDirectory) {
     shared.status.send_if_modified(|old| {
+        let group = status.group.0;
         if old.damage.is_some() && status.damage.is_none() {
-            tracing::info!(
-                keyspace = shared.name(),
-                shard = status.group.number(),
-group = status.group.0,
-                "this replica is repaired"
-            );
+            tracing::info!(keyspace = shared.name(), group, "this replica is repaired");
         } else if old.damage != status.damage {
-tracing::debug!(keyspace = shared.name(), group = status.group.0, damage = ?status.damage, "this replica needs a repair");
-}
+            tracing::debug!(
+                keyspace = shared.name(),
+                group,
+                damage = ?status.damage,
+                "this replica needs a repair"
+            );
+        }
 
-        let keyspace =
-            if old.catching_up == status.catching_up { String::new() } else { shared.name() };
-        log_catching_up(&keyspace, &old.catching_up, &status.catching_up, |transfer| {
-            let member = peer_directory
-                .members()
-                .into_iter()
-                .find(|member| member.id == transfer.member && !member.name.is_empty());
-            member.map_or_else(|| transfer.member.to_string(), |member| member.name)
-        });
+        if old.catching_up != status.catching_up {
+            log_catching_up(
+                &shared.name(),
+                group,
+                &old.catching_up,
+                &status.catching_up,
+                |transfer| peer_directory.name_of(transfer.member),
+            );
+        }
 
         let changed = *old != status;
         *old = status;
@@ -37,6 +38,7 @@ tracing::debug!(keyspace = shared.name(), group = status.group.0, damage = ?stat
 /// Logs what has changed between two statuses of a leader. `name` returns the name of a member.
 fn log_catching_up(
     keyspace: &str,
+    group: u32,
     before: &[CatchUp],
     now: &[CatchUp],
     name: impl Fn(&CatchUp) -> String,
@@ -48,7 +50,7 @@ fn log_catching_up(
         let rates =
             |transfer: &CatchUp| (transfer.received_bytes_per_s, transfer.written_bytes_per_s);
         if was.is_none() {
-            tracing::info!(keyspace, member = name(current), lag, "a member is catching up");
+            tracing::info!(keyspace, group, member = name(current), lag, "a member is catching up");
         }
 
         // The rates change once per measurement, so each measurement is logged once.
@@ -60,6 +62,7 @@ fn log_catching_up(
         if current.is_outrun() {
             tracing::warn!(
                 keyspace,
+                group,
                 member = name(current),
                 source,
                 lag,
@@ -70,6 +73,7 @@ fn log_catching_up(
         } else {
             tracing::info!(
                 keyspace,
+                group,
                 member = name(current),
                 source,
                 lag,
@@ -84,6 +88,7 @@ fn log_catching_up(
     {
         tracing::info!(
             keyspace,
+            group,
             member = name(was),
             received_bytes = was.received_bytes,
             "a member is no longer catching up"

@@ -162,7 +162,7 @@ impl Host for ConnectionCheck<'_> {
                 if self.default_keyspace.execute_own(command).await != Ok(Ok(())) {
                     return Err(Refused::NoQuorum);
                 }
-                tracing::warn!(address = hello.peer_address, %new, "a member has lost its disk, and rejoins with a new id");
+                tracing::warn!(address = hello.peer_address, new_id = %new, "a member has lost its disk, and rejoins with a new id");
                 metadata = self.confirmed_metadata().await?;
             }
         }

@@ -314,7 +314,12 @@ async fn keep_connected(
         let mut began_at = Instant::now();
         match connect(address, &hello, &security).await {
             Ok(link) => {
-                tracing::info!(peer = %hello.to, address, connection = hello.connection, "connected to a peer");
+                tracing::info!(
+                    member = peer_directory.name_of(hello.to),
+                    address,
+                    connection = hello.connection,
+                    "connected to a peer"
+                );
                 pause = RETRY_PAUSE;
                 errors.fill(String::new());
                 second_since = None;
@@ -329,7 +334,7 @@ async fn keep_connected(
 
                 let error = write_queued(&shared, &link, &peer_directory).await;
                 *shared.queue.hold() = Queue::default();
-                tracing::info!(peer = %hello.to, address, connection = hello.connection, %error, "lost the connection to a peer");
+                tracing::info!(member = peer_directory.name_of(hello.to), address, connection = hello.connection, %error, "lost the connection to a peer");
 
                 // The next attempt starts with the address that worked.
                 attempt = at;
@@ -347,7 +352,7 @@ async fn keep_connected(
                 }
                 let error = error.to_string();
                 if error != errors[at] {
-                    tracing::info!(peer = %hello.to, address, %error, "cannot connect to a peer; retrying");
+                    tracing::info!(member = peer_directory.name_of(hello.to), address, %error, "cannot connect to a peer; retrying");
                     errors[at] = error;
                 }
             }
