@@ -45,12 +45,23 @@ fn log_catching_up(
 ) {
     for current in now {
         let was = before.iter().find(|was| was.member == current.member);
-        let CatchUp { lag, received_bytes, written_bytes_per_s, .. } = *current;
+        let CatchUp { received_bytes, written_bytes_per_s, .. } = *current;
+        // The core does not count the entries that a snapshot replaces.
+        let snapshot_index = current.snapshot.map(|index| index.0);
+        let lag = snapshot_index.is_none().then_some(current.lag);
+        let lag_after_snapshot = snapshot_index.is_some().then_some(current.lag);
         let source = if current.snapshot.is_some() { "snapshot" } else { "log" };
         let rates =
             |transfer: &CatchUp| (transfer.received_bytes_per_s, transfer.written_bytes_per_s);
         if was.is_none() {
-            tracing::info!(keyspace, group, member = name(current), lag, "a member is catching up");
+            tracing::info!(
+                keyspace,
+                group,
+                member = name(current),
+                lag,
+                snapshot_index,
+                "a member is catching up"
+            );
         }
 
         // The rates change once per measurement, so each measurement is logged once.
@@ -66,6 +77,7 @@ fn log_catching_up(
                 member = name(current),
                 source,
                 lag,
+                lag_after_snapshot,
                 received_bytes_per_s,
                 written_bytes_per_s,
                 "writes outrun a member that is catching up: write less, or make its link or its disk faster"
@@ -77,6 +89,7 @@ fn log_catching_up(
                 member = name(current),
                 source,
                 lag,
+                lag_after_snapshot,
                 received_bytes,
                 received_bytes_per_s,
                 "a member is still catching up"
