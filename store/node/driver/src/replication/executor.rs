@@ -624,12 +624,17 @@ impl Executor {
     fn on_role(&mut self, group: GroupId, role: Role, term: Term, leader: Option<NodeId>) {
         let leads = role == Role::Leader;
         if let Some(shared) = self.group(group) {
+            let cause = {
+                let before = shared.status.borrow();
+                protocol_log::election_cause(before.role, before.leader.is_some(), role)
+            };
             tracing::info!(
                 keyspace = shared.name(),
                 group = group.0,
                 ?role,
                 %term,
                 leader = leader.map(|id| self.node.peer_directory.name_of(id)),
+                cause,
                 "role"
             );
             shared.status.send_modify(|status| {

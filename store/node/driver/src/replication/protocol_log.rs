@@ -7,17 +7,40 @@
 //! term. Writes and heartbeats of a member that keeps up are never logged.
 
 use crate::runtime::peer_directory::PeerDirectory;
-use quorate_consensus::raft::{Body, Message};
+use quorate_consensus::raft::{Body, Message, Role};
 use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
+// Why a leader sends a snapshot.
+const ENTRIES_GONE: &str = "the member needs entries that are compacted or damaged here";
+const NO_DATA: &str = "the member has no data";
+const TABLES_DAMAGED: &str = "the tables of the member are damaged";
+
 /// Whether the log may have debug lines. This costs one load.
 #[inline]
 pub fn is_enabled() -> bool {
     tracing::Level::DEBUG <= tracing::level_filters::LevelFilter::current()
+}
+
+/// Why a member that was in the role `before` starts an election. `None` if its new `role` is not
+/// the start of one.
+pub fn election_cause(before: Option<Role>, had_leader: bool, role: Role) -> Option<&'static str> {
+    match (before, role) {
+        (Some(Role::Candidate), Role::PreCandidate) => Some("the last election had no winner"),
+        (_, Role::PreCandidate) if had_leader => {
+            Some("no message from the leader within the election timeout")
+        }
+        (_, Role::PreCandidate) => Some("no leader is known"),
+
+        // The election has begun with the pre-vote.
+        (Some(Role::PreCandidate), Role::Candidate) => None,
+        (_, Role::Candidate) if had_leader => Some("the leader transfers its leadership"),
+        (_, Role::Candidate) => Some("the group is new, or has only one voter"),
+        _ => None,
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,14 +57,15 @@ pub struct Line {
     term: Term,
     /// The log position that the event concerns, if there is one.
     index: Option<LogIndex>,
+    cause: Option<&'static str>,
 }
 
 impl Line {
     pub fn write(&self, keyspace: Option<&str>, peer_directory: &PeerDirectory) {
-        let Line { event, group, peer, term, index } = self;
+        let Line { event, group, peer, term, index, cause } = self;
         let index = index.map(|index| index.0);
         let member = peer_directory.name_of(*peer);
-        tracing::debug!(keyspace, group = group.0, member, %term, index, "{event}");
+        tracing::debug!(keyspace, group = group.0, member, %term, index, cause = *cause, "{event}");
     }
 }
 
@@ -54,6 +78,8 @@ pub struct ProtocolLog {
     catching_up: BTreeMap<GroupId, Option<LogIndex>>,
     /// The number of the last chunk of each snapshot that is being installed, and its line.
     installing: BTreeMap<GroupId, (u64, Line)>,
+    /// The members that have asked this node for a snapshot: in which term, and why.
+    snapshot_requests: BTreeMap<(GroupId, NodeId), (Term, &'static str)>,
 }
 
 impl ProtocolLog {
@@ -67,7 +93,7 @@ impl ProtocolLog {
         message: &Message,
     ) -> Option<Line> {
         let term = message.term;
-        let line = |event, index| Line { event, group, peer, term, index };
+        let line = |event, index| Line { event, group, peer, term, index, cause: None };
 
         match (direction, &message.body) {
             (Direction::Received, Body::Append { previous_index, entries, commit, .. }) => {
@@ -101,10 +127,43 @@ impl ProtocolLog {
                     let installed = line("installed a snapshot", Some(meta.index));
                     self.installing.insert(group, (*sequence, installed));
                 }
+                let cause = self.snapshot_cause(group, peer, direction, message);
                 let (event, index) = describe(direction, body)?;
-                self.unless_repeated(now, line(event, index))
+                self.unless_repeated(now, Line { cause, ..line(event, index) })
             }
         }
+    }
+
+    /// Follows the requests for snapshots. Returns the cause if `message` begins to send one.
+    fn snapshot_cause(
+        &mut self,
+        group: GroupId,
+        peer: NodeId,
+        direction: Direction,
+        message: &Message,
+    ) -> Option<&'static str> {
+        let key = (group, peer);
+        let term = message.term;
+        match (direction, &message.body) {
+            (Direction::Received, Body::RepairRequest { has_lost_state: true, .. }) => {
+                self.snapshot_requests.insert(key, (term, TABLES_DAMAGED));
+            }
+            (Direction::Received, Body::SnapshotProgress { index: LogIndex(0), .. }) => {
+                // A member with damaged tables can send this request, too.
+                if self.snapshot_requests.get(&key) != Some(&(term, TABLES_DAMAGED)) {
+                    self.snapshot_requests.insert(key, (term, NO_DATA));
+                }
+            }
+            (Direction::Received, Body::SnapshotProgress { .. }) => {
+                self.snapshot_requests.remove(&key);
+            }
+            (Direction::Sent, Body::SnapshotChunk { sequence: 0, .. }) => {
+                let request = self.snapshot_requests.get(&key).filter(|request| request.0 == term);
+                return Some(request.map_or(ENTRIES_GONE, |request| request.1));
+            }
+            _ => {}
+        }
+        None
     }
 
     /// The state machine has stored a chunk. Returns a line if that was the last one.
@@ -127,6 +186,7 @@ impl ProtocolLog {
         self.logged_at.retain(|_, at| now < *at + REPEAT_INTERVAL);
         self.catching_up.retain(|group, _| is_open(group));
         self.installing.retain(|group, _| is_open(group));
+        self.snapshot_requests.retain(|(group, _), _| is_open(group));
     }
 
     fn unless_repeated(&mut self, now: Time, line: Line) -> Option<Line> {
@@ -194,8 +254,8 @@ fn describe(direction: Direction, body: &Body) -> Option<(&'static str, Option<L
 #[cfg(test)]
 mod tests {
     use super::Direction::{self, Received, Sent};
-    use super::ProtocolLog;
-    use quorate_consensus::raft::{Body, Entry, Message, Payload, SnapshotMeta};
+    use super::{ENTRIES_GONE, NO_DATA, ProtocolLog, TABLES_DAMAGED, election_cause};
+    use quorate_consensus::raft::{Body, Entry, Message, Payload, Role, SnapshotMeta};
     use quorate_types::{Bytes, GroupId, LogIndex, NodeId, Term, Time};
 
     const GROUP: GroupId = GroupId(256);
@@ -262,6 +322,37 @@ mod tests {
             (5, Sent, accepted(7), ""),
         ];
         check(&mut ProtocolLog::default(), steps);
+    }
+
+    #[test]
+    fn only_the_start_of_an_election_has_a_cause() {
+        let cause = |before, role| election_cause(Some(before), before == Role::Follower, role);
+        assert!(cause(Role::Follower, Role::PreCandidate).unwrap().contains("timeout"));
+        assert!(cause(Role::Follower, Role::Candidate).unwrap().contains("transfers"));
+        assert!(cause(Role::Candidate, Role::PreCandidate).unwrap().contains("no winner"));
+        assert_eq!(cause(Role::PreCandidate, Role::Candidate), None);
+        assert_eq!(cause(Role::Candidate, Role::Leader), None);
+    }
+
+    #[test]
+    fn the_cause_of_a_snapshot_is_the_open_request() {
+        let mut log = ProtocolLog::default();
+        let mut cause_after = |body| {
+            let received = Message { term: Term(1), body };
+            assert_eq!(log.snapshot_cause(GROUP, NodeId(2), Received, &received), None);
+
+            let meta = SnapshotMeta::default();
+            let body = Body::SnapshotChunk { meta, sequence: 0, data: Bytes::new(), last: false };
+            log.snapshot_cause(GROUP, NodeId(2), Sent, &Message { term: Term(1), body })
+        };
+        let progress = |index| Body::SnapshotProgress { index: LogIndex(index), next: 0 };
+        let lost =
+            Body::RepairRequest { first: LogIndex(0), last: LogIndex(0), has_lost_state: true };
+
+        assert_eq!(cause_after(progress(0)), Some(NO_DATA));
+        assert_eq!(cause_after(progress(9)), Some(ENTRIES_GONE));
+        assert_eq!(cause_after(lost), Some(TABLES_DAMAGED));
+        assert_eq!(cause_after(progress(0)), Some(TABLES_DAMAGED));
     }
 
     #[test]
