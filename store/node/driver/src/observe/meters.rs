@@ -62,6 +62,8 @@ pub struct PeerTraffic {
     pub dropped: AtomicU64,
     /// The last measured time from a message to its response, in µs. 0 if it is not known.
     pub round_trip_us: AtomicU64,
+    /// A hash of the last event that was logged about a connection to this peer.
+    pub(crate) logged_event: AtomicU64,
     pub(crate) clock: PeerClock,
     pub(crate) published: PublishOrder,
 }

@@ -37,12 +37,7 @@ impl MembersChanged {
         let before = std::mem::replace(&mut informed.list, list.clone());
         let are_same_members = (&before.present, before.version) == (&list.present, list.version);
         if !are_same_members {
-            let members: Vec<_> = list
-                .present
-                .values()
-                .map(|member| format!("{}={}", member.id, member.name))
-                .collect();
-            tracing::info!(members = members.join(", "), version = %list.version, "the cluster's list of members");
+            log_change(&before, list);
             self.shared.monitor.with(|monitor| monitor.on_metadata(list));
         }
         self.peer_directory.set_list(list.clone());
@@ -69,6 +64,21 @@ impl MembersChanged {
             .inboxes
             .iter()
             .for_each(|inbox| inbox.complete(Event::MembersChanged));
+    }
+}
+
+/// Members also change in ways that these lines do not show, for example at their first start.
+fn log_change(before: &ClusterMetadata, list: &ClusterMetadata) {
+    let describe = |list: &ClusterMetadata| {
+        let members = list.present.values().map(|member| format!("{}={}", member.id, member.name));
+        members.collect::<Vec<_>>().join(", ")
+    };
+
+    let members = describe(list);
+    if members != describe(before) {
+        tracing::info!(members, version = %list.version, "the cluster's list of members");
+    } else if list.version != before.version {
+        tracing::info!(version = %list.version, "the active cluster version");
     }
 }
 

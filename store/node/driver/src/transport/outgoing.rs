@@ -23,6 +23,7 @@ use quorate_membership::KnownMembers;
 use quorate_node::PeerMessage;
 use quorate_types::{GroupId, Lock};
 use std::collections::VecDeque;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -311,15 +312,19 @@ async fn keep_connected(
         hello.bootstrap_id = peer_directory.bootstrap_id();
         hello.cluster_version = peer_directory.known(|known| known.list().version);
 
+        let log = |event: &str, error: Option<String>| {
+            let member = peer_directory.name_of(hello.to);
+            if is_news(&shared.traffic, event, error.as_deref()) {
+                tracing::info!(member, address, error, "{event}");
+            } else {
+                tracing::trace!(member, address, connection = hello.connection, error, "{event}");
+            }
+        };
+
         let mut began_at = Instant::now();
         match connect(address, &hello, &security).await {
             Ok(link) => {
-                tracing::info!(
-                    member = peer_directory.name_of(hello.to),
-                    address,
-                    connection = hello.connection,
-                    "connected to a peer"
-                );
+                log("connected to a peer", None);
                 pause = RETRY_PAUSE;
                 errors.fill(String::new());
                 second_since = None;
@@ -334,7 +339,7 @@ async fn keep_connected(
 
                 let error = write_queued(&shared, &link, &peer_directory).await;
                 *shared.queue.hold() = Queue::default();
-                tracing::info!(member = peer_directory.name_of(hello.to), address, connection = hello.connection, %error, "lost the connection to a peer");
+                log("lost the connection to a peer", Some(error.to_string()));
 
                 // The next attempt starts with the address that worked.
                 attempt = at;
@@ -352,7 +357,7 @@ async fn keep_connected(
                 }
                 let error = error.to_string();
                 if error != errors[at] {
-                    tracing::info!(member = peer_directory.name_of(hello.to), address, %error, "cannot connect to a peer; retrying");
+                    log("cannot connect to a peer; retrying", Some(error.clone()));
                     errors[at] = error;
                 }
             }
@@ -362,6 +367,13 @@ async fn keep_connected(
         let _ = tokio::time::timeout_at(began_at + pause, peer_directory.visited()).await;
         pause = (pause * 2).min(MAX_RETRY_PAUSE);
     }
+}
+
+/// Whether this event differs from the last one of its peer. A node has several connections to each
+/// peer, and they usually open and fail together.
+fn is_news(traffic: &PeerTraffic, event: &str, error: Option<&str>) -> bool {
+    let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((event, error));
+    traffic.logged_event.swap(hash, Ordering::Relaxed) != hash
 }
 
 /// `second_since` is when the peer first refused this process because of another one.
