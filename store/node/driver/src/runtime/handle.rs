@@ -230,7 +230,9 @@ impl Handle {
     #[must_use]
     pub fn awaited_members(&self) -> BTreeSet<NodeId> {
         let bootstrapping = &self.inner.peer_directory.bootstrapping;
-        if bootstrapping.is_pending() { bootstrapping.unconfirmed().1 } else { BTreeSet::new() }
+        // A node that has lost its data directory waits for nobody: it restarts and rejoins.
+        let is_superseded = self.inner.peer_directory.superseded.borrow().is_some();
+        if is_superseded { BTreeSet::new() } else { bootstrapping.unconfirmed().1 }
     }
 
     /// The free space on the fullest disk of this node. `None` if all data is in memory.

@@ -115,7 +115,10 @@ pub enum Refused {
     )]
     Cluster,
     /// The acceptor is a different node.
-    #[error("a different node responds at this address: check the peer addresses")]
+    #[error(
+        "a different node responds at this address: it has replaced the member, or the address is \
+         wrong"
+    )]
     Receiver,
     /// The acceptor does not know the dialer as a member.
     #[error(

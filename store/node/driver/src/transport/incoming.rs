@@ -297,7 +297,7 @@ async fn serve(
 }
 
 /// Performs the handshake. `None` if the connection ends here, because the dialer only requested
-/// the list of members or connected too early.
+/// the list of members, connected too early, or wanted another node.
 async fn run_handshake<S>(
     stream: &mut S,
     accepted: &Accepted,
@@ -315,8 +315,9 @@ where
         .await
         .map_err(|_| ServeError::Silent)?
     {
-        // This is normal while the initial members start. The other node tries again.
-        Err(HandshakeError::Refused(Refused::Pending)) => Ok(None),
+        // These are normal while the initial members start, and while the former id of a node that
+        // has rejoined is still a member. The dialer logs the refusal, and tries again.
+        Err(HandshakeError::Refused(Refused::Pending | Refused::Receiver)) => Ok(None),
         greeted => Ok(greeted?),
     }
 }
