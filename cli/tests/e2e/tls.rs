@@ -83,9 +83,9 @@ fn a_cluster_with_mutual_tls_serves_whom_it_knows() {
     let bench = secured.quorate(good, &["bench", "put", "--count", "50", "--connections", "2"]);
     assert!(bench.status.success(), "{}", said(&bench));
     let other = Authority::new(secured.dir.path(), "other");
-    let stranger =
+    let untrusted =
         options(&secured.clients, &other.issue("client", &CertificateOptions::default()));
-    let cases = [&good[..2], &stranger, &[], &["--insecure-skip-tls-verify".to_owned()]];
+    let cases = [&good[..2], &untrusted, &[], &["--insecure-skip-tls-verify".to_owned()]];
     for bad in cases {
         let get = secured.quorate(bad, &["kv", "get", "greeting", "--timeout", "500ms"]);
         assert_eq!(get.status.code(), Some(3), "{bad:?}: {}", said(&get));

@@ -49,7 +49,7 @@ pub(super) fn check(sagas: &BTreeMap<String, Saga>, books: &AllBooks) -> Result<
         .into_iter()
         .flat_map(|books| books.done.keys());
     match known.find(|order| !sagas.contains_key(*order)) {
-        Some(stranger) => Err(format!("a service worked for {stranger}, which nobody ordered")),
+        Some(order) => Err(format!("a service worked for {order}, which nobody ordered")),
         None => Ok(()),
     }
 }

@@ -14,7 +14,7 @@ MEMORY_MIB = 512
 QUOTA_BYTES = 10 << 20
 # Log segments, table files with their garbage, and the audit log.
 DISK_MIB = 400
-ACTORS = ["tenant"] * 5 + ["causal", "causal", "rightless", "stranger", "stranger"]
+ACTORS = ["tenant"] * 5 + ["causal", "causal", "rightless", "anonymous", "anonymous"]
 # `burst` reads its responses. `unread` and `unfinished` leave their connections open.
 DELIVERIES = ["burst", "burst", "unread", "unfinished"]
 HELD_MAX = 600
@@ -64,7 +64,7 @@ def expect_ok(reply):
 
 def redis(node, user, timeout_s=wire.TIMEOUT_S):
     connection = wire.Redis(node.redis_port)
-    if user != "stranger":
+    if user != "anonymous":
         expect_ok(connection("AUTH", user, "pw"))
     connection.socket.settimeout(timeout_s)
     return connection
@@ -162,7 +162,7 @@ class Trial:
             connection.drain()
 
     def strike_http2(self, node, actor, delivery, requests):
-        token = "invalid" if actor == "stranger" else token_of(node, actor)
+        token = "invalid" if actor == "anonymous" else token_of(node, actor)
         connection = self.hold(wire.Http2(client_port(node), STRIKE_S, takes_responses=delivery == "burst"))
         for number, (verb, path, headers, body) in enumerate(requests):
             body = body[:BODY_MAX_BYTES]
