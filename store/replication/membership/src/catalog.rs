@@ -10,8 +10,8 @@
 //! **Invariant:** an id is never used twice. A purged keyspace stays listed until all members have
 //! stopped serving it.
 
-use crate::gate::Gate;
 use crate::job::{Job, JobId, MemberStep};
+use crate::restrictions::Restrictions;
 use quorate_types::{GroupId, NodeId, ShardSet, bug};
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ pub struct CatalogEntry {
     /// The last change of this keyspace that is complete only when all members have confirmed it; 0
     /// if there is none.
     pub awaited_version: u64,
-    pub gate: Gate,
+    pub gate: Restrictions,
 }
 
 /// Whether clients can use a keyspace. Times are Unix times in seconds.

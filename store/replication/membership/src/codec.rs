@@ -120,7 +120,7 @@ mod tests {
         let entry = CatalogEntry {
             splits: quorate_types::ShardSet::default(),
             splitting: None,
-            gate: crate::Gate::default(),
+            gate: crate::Restrictions::default(),
             declaration: "d".to_owned(),
             state: KeyspaceState::Deleted { until_s: 9 },
             shards: 4,

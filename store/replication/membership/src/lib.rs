@@ -10,7 +10,8 @@
 //!   upgrade.
 //! - [`Bootstrapper`] records the first list.
 //! - [`Catalog`] is the part of the list that says which keyspaces there are.
-//! - [`Job`] records an operation with several steps, and a [`Gate`] what it demands of a keyspace.
+//! - [`Job`] records an operation with several steps, and [`Restrictions`] what it demands of a
+//!   keyspace.
 //! - [`ClusterMetadata::replicas`] says which members store the data of leaderless keyspaces.
 //! - [`ClusterMetadata::placement`] says which members hold a group, if not all do.
 //! - [`Repair`] marks silent members as dead, so that others get their replicas.
@@ -33,7 +34,6 @@ mod command;
 mod coverage_points;
 mod even_placement;
 pub mod failure_detector;
-mod gate;
 mod job;
 mod known_members;
 mod list;
@@ -43,6 +43,7 @@ mod placement;
 mod reconciler;
 mod removal;
 mod repair;
+mod restrictions;
 mod row;
 mod rules;
 mod usage;
@@ -54,7 +55,6 @@ pub use command::{LEARNERS_MAX, MEMBER_LEN_MAX_BYTES, MEMBERS_MAX, MemberCommand
 pub use coverage_points::COVERAGE_POINTS;
 pub use rules::bootstrap::Bootstrapper;
 
-pub use gate::{Gate, Stage};
 pub use job::{Job, JobId, MemberStep, Phase, Progress, RUNNING_JOBS_MAX, Task};
 pub use known_members::{Access, AccessRefusal, GroupNeeds, KnownMembers};
 pub use list::{ClusterMetadata, GroupPlacement, InitialVoters, VOTERS_MAX};
@@ -64,6 +64,7 @@ pub use placement::handover_turns::HandoverTurns;
 pub use placement::preferred_leader::PreferredLeader;
 pub use reconciler::MembershipReconciler;
 pub use repair::{Capacity, Repair, Withheld};
+pub use restrictions::{Restrictions, Stage};
 pub use row::{DamagedRow, ROW_PREFIX};
 pub use usage::Usage;
 pub use version::{ClusterVersion, TooOld};

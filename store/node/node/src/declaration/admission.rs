@@ -1,10 +1,10 @@
 //! Which requests the shards of a keyspace execute, according to one version of the catalog.
 //!
-//! [`quorate_membership::Gate`] describes how a fence makes that version binding.
+//! [`quorate_membership::Restrictions`] describes how a fence makes that version binding.
 
 use super::Keyspace;
 use quorate_kv::Envelope;
-use quorate_membership::{Gate, Stage};
+use quorate_membership::{Restrictions, Stage};
 use quorate_redis_data::transfer::{Pass, Target, TransferRequest};
 use quorate_redis_data::{Command, ShardRequest};
 use quorate_types::{GroupId, RequestFailure, bug};
@@ -12,7 +12,7 @@ use quorate_types::{GroupId, RequestFailure, bug};
 /// What a shard needs of its declaration for each request.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Admission {
-    pub gate: Gate,
+    pub gate: Restrictions,
     is_read_only: bool,
     lost_databases: u16,
 }

@@ -1,7 +1,7 @@
 //! The declarations in the catalog of the cluster.
 
 use super::{DEFAULT_KEYSPACE, Data, Declarations, Keyspace};
-use quorate_membership::{Catalog, CatalogChange, CatalogEntry, Gate, KeyspaceState};
+use quorate_membership::{Catalog, CatalogChange, CatalogEntry, KeyspaceState, Restrictions};
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
 
@@ -144,7 +144,7 @@ impl Declarations {
             ignored.extend((!is_valid).then(|| keyspace.name.clone()));
         }
         // The logs of a new cluster have no fences, and it has no jobs.
-        all.keyspaces.values_mut().for_each(|keyspace| keyspace.gate = Gate::default());
+        all.keyspaces.values_mut().for_each(|keyspace| keyspace.gate = Restrictions::default());
         let keyspaces: BTreeMap<_, _> =
             all.iter().map(|keyspace| keyspace.entry(KeyspaceState::Serving, 0)).collect();
         (

@@ -12,7 +12,7 @@ use super::{
     UnreadableCatalog,
 };
 use quorate_membership::{
-    CatalogChange, CatalogEntry, ClusterMetadata, Gate, JobId, KeyspaceState, Stage,
+    CatalogChange, CatalogEntry, ClusterMetadata, JobId, KeyspaceState, Restrictions, Stage,
 };
 use quorate_types::{GroupId, NodeId, bug, reach};
 
@@ -353,7 +353,7 @@ impl Planner<'_> {
         self.check_free(keyspace)?;
         // A conversion has left it fenced.
         let keyspace = Keyspace {
-            gate: Gate {
+            gate: Restrictions {
                 stage: Stage::Open,
                 returns: keyspace.gate.returns.wrapping_add(1),
                 ..keyspace.gate

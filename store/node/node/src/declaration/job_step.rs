@@ -2,7 +2,7 @@
 
 use super::change::{Entry, Planner};
 use super::{ChangeRefusal, Declarations, Durability, Keyspace, Level};
-use quorate_membership::{CatalogEntry, ClusterMetadata, Gate, KeyspaceState, Stage};
+use quorate_membership::{CatalogEntry, ClusterMetadata, KeyspaceState, Restrictions, Stage};
 use quorate_types::{GroupId, bug};
 
 /// One step of a job. `from` is the id of a keyspace that serves clients, and `hidden` that of a
@@ -114,7 +114,7 @@ impl Planner<'_> {
     }
 
     /// The entry of a listed keyspace, with another gate.
-    fn with_gate(&self, keyspace: &Keyspace, gate: Gate) -> Entry {
+    fn with_gate(&self, keyspace: &Keyspace, gate: Restrictions) -> Entry {
         (keyspace.id, CatalogEntry { gate, ..self.list.catalog.keyspaces[&keyspace.id].clone() })
     }
 
@@ -127,7 +127,7 @@ impl Planner<'_> {
     /// The entries of the keyspaces that lose a database to this one.
     fn restricted_holders(&self, keyspace: &Keyspace) -> Vec<Entry> {
         let restricted = |holder: &Keyspace| {
-            self.with_gate(holder, Gate { version: self.next_version(), ..holder.gate })
+            self.with_gate(holder, Restrictions { version: self.next_version(), ..holder.gate })
         };
         self.declared.holders_of(keyspace).map(restricted).collect()
     }
@@ -148,7 +148,7 @@ impl Planner<'_> {
         let added =
             replaced.map_or_else(|| self.added(wanted), |source| self.beside(source, wanted))?;
         let origin = replaced.map(Keyspace::lineage);
-        let gate = Gate {
+        let gate = Restrictions {
             stage: Stage::Loading,
             version: self.next_version(),
             is_loaded: true,
@@ -169,7 +169,7 @@ impl Planner<'_> {
         if source.splitting.is_some() {
             return Err(ChangeRefusal::Splitting { name: source.name.clone() });
         }
-        Ok(self.with_gate(source, Gate { stage: Stage::Copying { to }, ..source.gate }))
+        Ok(self.with_gate(source, Restrictions { stage: Stage::Copying { to }, ..source.gate }))
     }
 
     /// `wanted` with a new id, although `source` has its name and its databases.
@@ -189,7 +189,10 @@ impl Planner<'_> {
         let Stage::Copying { to } = source.gate.stage else { return Err(ChangeRefusal::Overtaken) };
         let mut version = self.next_version();
         bug!(FENCE_OF_OLD_VERSION, version = source.gate.version);
-        Ok(self.with_gate(source, Gate { stage: Stage::Fenced { to }, version, ..source.gate }))
+        Ok(self.with_gate(
+            source,
+            Restrictions { stage: Stage::Fenced { to }, version, ..source.gate },
+        ))
     }
 
     fn source_of(&self, hidden: GroupId) -> Option<&Keyspace> {
@@ -199,7 +202,7 @@ impl Planner<'_> {
     fn reopened(&self, hidden: GroupId) -> Option<Entry> {
         let source = self.source_of(hidden)?;
         bug!(FENCE_NEVER_LIFTED, return None);
-        Some(self.with_gate(source, Gate { stage: Stage::Open, ..source.gate }))
+        Some(self.with_gate(source, Restrictions { stage: Stage::Open, ..source.gate }))
     }
 
     fn published(&self, hidden: GroupId, wanted: &Keyspace) -> Result<Entry, ChangeRefusal> {
@@ -211,7 +214,7 @@ impl Planner<'_> {
             wanted.shard_set(),
             "a hidden keyspace has its shards from the start"
         );
-        let gate = Gate { stage: Stage::Open, ..reserved.gate };
+        let gate = Restrictions { stage: Stage::Open, ..reserved.gate };
         Ok(Keyspace { id: hidden, gate, ..wanted.clone() }.entry(KeyspaceState::Serving, 0))
     }
 

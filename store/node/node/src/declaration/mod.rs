@@ -59,7 +59,7 @@ pub use quorate_membership::KeyspaceState;
 pub use settings::Settings;
 pub use shards::{DEFAULT_LEADERLESS_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_SHARDS, MAX_SHARDS};
 
-use quorate_membership::{Catalog, Gate};
+use quorate_membership::{Catalog, Restrictions};
 use quorate_redis_data::pubsub::Notifications;
 use quorate_types::{GroupId, ShardSet};
 use schemars::JsonSchema;
@@ -184,7 +184,7 @@ pub struct Keyspace {
     pub splitting: Option<u8>,
     /// What jobs and fences demand of it. The catalog sets it.
     #[serde(skip)]
-    pub gate: Gate,
+    pub gate: Restrictions,
     /// With `other_databases`: a bit for each number that another keyspace has. The catalog sets
     /// it.
     #[serde(skip)]
@@ -242,7 +242,7 @@ impl Keyspace {
             shards: None,
             splits: ShardSet::default(),
             splitting: None,
-            gate: Gate::default(),
+            gate: Restrictions::default(),
             lost_databases: 0,
             split_bytes: None,
 
@@ -262,7 +262,7 @@ impl Keyspace {
     fn forget_history(&mut self) {
         self.splits = ShardSet::default();
         self.splitting = None;
-        self.gate = Gate::default();
+        self.gate = Restrictions::default();
         self.lost_databases = 0;
     }
 

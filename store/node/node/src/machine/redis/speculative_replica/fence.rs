@@ -98,12 +98,12 @@ impl Fence {
 mod tests {
     use super::Fence;
     use crate::declaration::{Data, Keyspace};
-    use quorate_membership::Gate;
+    use quorate_membership::Restrictions;
     use quorate_redis_data::ShardRequest;
 
     #[test]
     fn a_replica_of_a_loaded_keyspace_serves_reads_only_after_the_last_fence() {
-        let gate = Gate { version: 4, is_loaded: true, ..Gate::default() };
+        let gate = Restrictions { version: 4, is_loaded: true, ..Restrictions::default() };
         let mut fence = Fence::new(&Keyspace { gate, ..Keyspace::plain("copy", Data::Redis) }, 0);
         let read = ShardRequest::Commands(Vec::new());
         assert!(!fence.allows_local(&read));

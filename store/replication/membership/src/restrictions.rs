@@ -16,7 +16,7 @@ use quorate_types::{GroupId, layout};
 
 /// The part of a catalog entry that jobs and fences concern.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Gate {
+pub struct Restrictions {
     pub stage: Stage,
     /// The last version of the catalog that has restricted the keyspace. Fences name it.
     pub version: u64,
@@ -45,7 +45,7 @@ pub enum Stage {
 }
 
 layout! {
-    struct Gate { stage, version, is_loaded, origin, returns }
+    struct Restrictions { stage, version, is_loaded, origin, returns }
     enum Stage: "stage" {
         1 = Open,
         2 = Loading,
