@@ -49,7 +49,7 @@ pub struct Connection {
     /// The number of login attempts that have not succeeded, for
     /// [`Claim`](crate::passwords::Claim).
     pub(crate) login_attempts: AtomicU64,
-    pub(crate) permits: Mutex<ConnectionPermits>,
+    pub(crate) permits: Arc<Mutex<ConnectionPermits>>,
 }
 
 /// The responses on a connection that count against a budget.
@@ -102,7 +102,7 @@ impl Connections {
                 holder,
                 responses: PendingResponses::default(),
                 login_attempts: AtomicU64::new(0),
-                permits: Mutex::default(),
+                permits: Arc::default(),
             });
         }
         shared.refused.fetch_add(1, Ordering::Relaxed);

@@ -113,7 +113,7 @@ pub(super) fn session(
     Caller { server, principal }: &Caller,
     headers: &HeaderMap,
 ) -> Result<RedisSession, Response> {
-    let mut session = server.redis.session_of(principal);
+    let mut session = server.redis.session_of(principal, &server.connection);
     if let Some(token) = headers.get(session::HEADER) {
         let seen = Seen::decode(token.as_bytes(), server.handle.cluster_id());
         session.resume_from(

@@ -26,7 +26,7 @@ pub(super) async fn should_rate_limit(
     let Some(rules) = limits.rules(&domain) else {
         return Reply::new(&envoy::response(&vec![None; demands.len()]));
     };
-    let session = call.server.redis.service_session(&call.principal);
+    let session = call.server.redis.service_session(&call.principal, &call.server.connection);
     let members = call.server.member_count();
     let checked = limits
         .check(&call.server.options.memory, members, session, &domain, &rules, &demands)

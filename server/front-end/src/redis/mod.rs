@@ -19,6 +19,7 @@ mod summary;
 mod waiting;
 
 use crate::access::Principal;
+use crate::connections::Connection;
 use crate::failure::Failure;
 use crate::outcome::{self, Outcome};
 use crate::passwords::Passwords;
@@ -246,14 +247,15 @@ impl RedisStore {
         }
     }
 
-    /// A session for an authenticated user who has no Redis connection.
-    pub fn session_of(&self, principal: &Principal) -> RedisSession {
-        RedisSession::of(self.inner.clone(), principal.clone())
+    /// A session for an authenticated user who has no Redis connection. The quotas of keyspaces
+    /// count `connection` instead.
+    pub fn session_of(&self, principal: &Principal, connection: &Connection) -> RedisSession {
+        RedisSession::of(self.inner.clone(), principal.clone()).within(connection)
     }
 
     /// A session with all rights in the keyspaces of a user. Only the node chooses its commands.
-    pub fn service_session(&self, principal: &Principal) -> RedisSession {
-        self.session_of(principal).for_service()
+    pub fn service_session(&self, principal: &Principal, connection: &Connection) -> RedisSession {
+        self.session_of(principal, connection).for_service()
     }
 }
 

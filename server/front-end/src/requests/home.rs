@@ -129,6 +129,6 @@ impl Home {
     /// A session in which the client's rate limits are counted.
     #[must_use]
     pub fn counter_session(&self) -> RedisSession {
-        self.server.redis.service_session(&self.caller.principal)
+        self.server.redis.service_session(&self.caller.principal, &self.server.connection)
     }
 }

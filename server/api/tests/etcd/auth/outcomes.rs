@@ -60,7 +60,7 @@ const ANONYMOUS: Case = Case {
 const BY_ROOT: Case =
     Case { needs_users: false, login: Some(ROOT), is_audited: false, ..ANONYMOUS };
 
-const CASES: [Case; 5] = [
+const CASES: [Case; 6] = [
     ANONYMOUS,
     Case { login: Some(("root", "wrong")), is_failed_login: true, ..ANONYMOUS },
     Case {
@@ -78,6 +78,11 @@ const CASES: [Case; 5] = [
     Case {
         keyspace: Some("small"),
         counted: Some((ResponseOutcome::ServerError, RefusalCause::Quota)),
+        ..BY_ROOT
+    },
+    Case {
+        keyspace: Some("narrow"),
+        counted: Some((ResponseOutcome::ServerError, RefusalCause::TrafficQuota)),
         ..BY_ROOT
     },
 ];
@@ -126,6 +131,7 @@ impl Protocol {
             keyspace("redis", "redis", 0, ""),
             keyspace("frozen", data, 1, "read_only = true"),
             keyspace("small", data, 2, &format!("quota_bytes = {QUOTA_BYTES}")),
+            keyspace("narrow", data, 3, "quota_connections = 1"),
         ];
         Declarations::parse(&all.concat()).unwrap()
     }
@@ -239,10 +245,61 @@ impl Node {
         redis(&mut socket, &["SET", "z", value]).await
     }
 
+    /// Returns an open connection on which root has written twice. gRPC shares its port with JSON.
+    async fn occupy(&self, keyspace: &str) -> BufReader<TcpStream> {
+        let login = self.has_users.then_some(ROOT);
+        let (line, body) = match self.protocol {
+            Protocol::Grpc | Protocol::Json => {
+                ("POST /v3/kv/put".to_owned(), r#"{"key":"eg==","value":"eA=="}"#)
+            }
+            Protocol::Http => (format!("PUT /v1/keyspaces/{keyspace}/keys/z"), "x"),
+            Protocol::Redis => return self.occupy_over_redis(login, keyspace).await,
+        };
+        let address = self.front.address;
+        let request = format!(
+            "{line} HTTP/1.1\r\nHost: {address}\r\nquorate-keyspace: {keyspace}\r\n{}\
+             Content-Length: {}\r\n\r\n{body}",
+            authorization(login),
+            body.len()
+        );
+
+        let mut socket = BufReader::new(TcpStream::connect(address).await.unwrap());
+        for _ in 0..2 {
+            socket.write_all(request.as_bytes()).await.unwrap();
+            // This also skips the rest of the previous response.
+            let mut received = String::new();
+            while !received.contains("HTTP/1.1 ") {
+                assert_ne!(socket.read_line(&mut received).await.unwrap(), 0, "{received}");
+            }
+            assert!(received.contains("HTTP/1.1 200"), "{received}");
+        }
+        socket
+    }
+
+    async fn occupy_over_redis(
+        &self,
+        login: Option<Login>,
+        keyspace: &str,
+    ) -> BufReader<TcpStream> {
+        let mut socket = BufReader::new(TcpStream::connect(self.redis_address).await.unwrap());
+        if let Some((name, password)) = login {
+            assert!(redis(&mut socket, &["AUTH", name, password]).await);
+        }
+        assert!(redis(&mut socket, &["KEYSPACE", keyspace]).await);
+        for _ in 0..2 {
+            assert!(redis(&mut socket, &["SET", "z", "x"]).await);
+        }
+        socket
+    }
+
     /// Causes one refusal. A Redis keyspace takes writes until it notices that it is full.
     async fn write_until_refused(&self, case: Case, keyspace: &str) {
         let login = case.login.filter(|_| self.has_users);
         let is_over_quota = matches!(case.counted, Some((_, RefusalCause::Quota)));
+        let _occupied = match case.counted {
+            Some((_, RefusalCause::TrafficQuota)) => Some(self.occupy(keyspace).await),
+            _ => None,
+        };
         let value = "x".repeat(if is_over_quota { 2 * QUOTA_BYTES } else { 1 });
         for _ in 0..ATTEMPTS_MAX {
             if !self.write(login, keyspace, &value).await {

@@ -13,6 +13,7 @@ use super::seen::SeenKeyspaces;
 use super::summary::{Label, RequestSummary};
 use crate::access;
 use crate::access::{Identity, Principal, Proof};
+use crate::connections::Connection;
 use crate::failure::{Cause, Failure};
 use crate::metadata::session::Seen;
 use crate::observe::audit;
@@ -111,6 +112,11 @@ impl RedisSession {
 
     pub(crate) fn has_database(&self, number: u16) -> bool {
         self.databases.get(number).is_some()
+    }
+
+    pub(super) fn within(mut self, connection: &Connection) -> RedisSession {
+        self.permits = ConnectionPermits::within(&connection.permits);
+        self
     }
 
     pub(super) fn for_service(mut self) -> RedisSession {

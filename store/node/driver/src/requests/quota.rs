@@ -11,9 +11,9 @@
 
 use crate::observe::usage::{NS_PER_S, Usage};
 use crate::requests::keyspace::Keyspace;
-use quorate_types::{GroupId, OverQuota};
-use std::sync::Arc;
+use quorate_types::{GroupId, Lock, OverQuota};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 /// The time between two refused requests of a keyspace.
@@ -36,14 +36,25 @@ impl Drop for Permit {
 
 /// The keyspaces that one connection has used. It counts for their quotas until this is dropped.
 #[derive(Debug, Default)]
-pub struct ConnectionPermits(Vec<Permit>);
+pub struct ConnectionPermits {
+    own: Vec<Permit>,
+    /// The permits that count instead, as long as they exist.
+    outer: Weak<Mutex<ConnectionPermits>>,
+}
 
 impl ConnectionPermits {
+    /// For a part of a connection, such as one HTTP request. Each keyspace that the part uses
+    /// counts the whole connection, once and until it closes.
+    #[must_use]
+    pub fn within(connection: &Arc<Mutex<ConnectionPermits>>) -> ConnectionPermits {
+        ConnectionPermits { own: Vec::new(), outer: Arc::downgrade(connection) }
+    }
+
     /// Whether the connection counts for this keyspace already.
     #[must_use]
     #[inline]
     pub fn contains(&self, keyspace: GroupId) -> bool {
-        self.0.iter().any(|permit| permit.keyspace == keyspace)
+        self.own.iter().any(|permit| permit.keyspace == keyspace)
     }
 }
 
@@ -67,16 +78,7 @@ impl Keyspace {
         let declared = self.first_shard().group.declaration.load();
 
         if !connection.contains(keyspace) {
-            let max = declared.quota_connections.map_or(u32::MAX, u32::from);
-            let one_more = |open| (open < max).then_some(open + 1);
-            if usage
-                .connections
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more)
-                .is_err()
-            {
-                return Err(OverQuota::Connections(max));
-            }
-            connection.0.push(Permit { keyspace, connections: usage.connections.clone() });
+            self.admit_connection(connection)?;
         }
 
         let Some(rate) = declared.quota_requests_per_s.filter(|_| requests > 0).map(u32::from)
@@ -84,6 +86,24 @@ impl Keyspace {
             return Ok(());
         };
         usage.add_requests(self.node.clock.now(), rate, requests)
+    }
+
+    /// Counts a connection that has no permit for this keyspace.
+    #[cold]
+    fn admit_connection(&self, connection: &mut ConnectionPermits) -> Result<(), OverQuota> {
+        if let Some(outer) = connection.outer.upgrade() {
+            return self.admit(&mut outer.hold(), 0);
+        }
+
+        let quota = self.first_shard().group.declaration.load().quota_connections;
+        let max = quota.map_or(u32::MAX, u32::from);
+        let one_more = |open| (open < max).then_some(open + 1);
+        let connections = &self.usage().connections;
+        if connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_err() {
+            return Err(OverQuota::Connections(max));
+        }
+        connection.own.push(Permit { keyspace: self.id(), connections: connections.clone() });
+        Ok(())
     }
 
     /// Counts a request that opens or closes a session for numbered writes. These have a separate
