@@ -31,7 +31,6 @@ pub struct Connections(Arc<Shared>);
 struct Shared {
     max: usize,
     open: AtomicUsize,
-    refused: AtomicU64,
     stalled: AtomicU64,
     warnings: Limit,
     silent: Arc<Incomplete>,
@@ -66,7 +65,6 @@ impl Connections {
         Connections(Arc::new(Shared {
             max,
             open: AtomicUsize::new(0),
-            refused: AtomicU64::new(0),
             stalled: AtomicU64::new(0),
             warnings: Limit::new(Instant::now()),
             silent: Arc::new(Incomplete::new(max.div_ceil(2))),
@@ -79,8 +77,7 @@ impl Connections {
         self.0.silent.clone()
     }
 
-    /// Adds a connection. `None` if there are too many and all have logged in, which is logged and
-    /// counted.
+    /// Adds a connection. `None` if there are too many and all have logged in, which is logged.
     pub fn enter(&self, accounts: &Arc<Accounts>, needs_login: bool) -> Option<Connection> {
         let shared = &self.0;
         let more = |open| (open < shared.max).then_some(open + 1);
@@ -105,7 +102,6 @@ impl Connections {
                 permits: Arc::default(),
             });
         }
-        shared.refused.fetch_add(1, Ordering::Relaxed);
         if let Some(suppressed) = shared.warnings.take() {
             let max = shared.max;
             tracing::warn!(max, suppressed, "refused a client connection: too many are open");
@@ -119,10 +115,6 @@ impl Connections {
 
     pub fn max(&self) -> usize {
         self.0.max
-    }
-
-    pub fn refused(&self) -> u64 {
-        self.0.refused.load(Ordering::Relaxed)
     }
 
     pub fn stalled(&self) -> u64 {
@@ -192,7 +184,7 @@ mod tests {
             permits.iter().all(Option::is_some)
                 && connections.enter(&Accounts::new(0), false).is_none()
         );
-        assert_eq!((connections.open(), connections.refused()), (2, 1));
+        assert_eq!(connections.open(), 2);
         drop(permits);
         assert!(connections.enter(&Accounts::new(0), false).is_some());
         assert_eq!(connections.open(), 0);

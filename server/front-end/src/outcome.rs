@@ -88,8 +88,27 @@ pub(crate) fn record(request: Request<'_>, outcome: Outcome<'_>) {
 
 /// Records a connection that was closed at once, because too many are open.
 pub(crate) fn record_refused_connection(handle: &Handle, keyspace: &Keyspace, quote: &'static str) {
-    let failure = Failure::refused(RefusalCause::Connections, quote);
-    record(Request::new(handle, "connect", Some(keyspace)), Outcome::Failed(&failure));
+    record_connection(handle, keyspace, &Failure::refused(RefusalCause::Connections, quote));
+}
+
+/// Records a connection that was refused at its login, because its user has too many.
+///
+/// For a tenant, that is a quota of its home. It must not cause a finding for other tenants.
+#[cold]
+pub(crate) fn record_refused_user(handle: &Handle, name: &str) {
+    let default = handle.default_keyspace();
+    let users = default.local_view();
+    let tenant = users.auth().user(name).filter(|user| user.is_tenant());
+    let home = tenant.and_then(|user| user.homes.iter().find_map(|home| handle.keyspace(home)));
+    let cause =
+        if tenant.is_some() { RefusalCause::TrafficQuota } else { RefusalCause::Connections };
+    let failure = Failure::refused(cause, "the user has its share of the connections");
+    record_connection(handle, home.as_ref().unwrap_or(&default), &failure);
+}
+
+fn record_connection(handle: &Handle, keyspace: &Keyspace, failure: &Failure) {
+    handle.default_keyspace().responses().add_refused_connection();
+    record(Request::new(handle, "connect", Some(keyspace)), Outcome::Failed(failure));
 }
 
 #[cold]

@@ -11,6 +11,7 @@ use crate::observe::counters::{Counters, Method};
 use crate::observe::leadership::Leadership;
 use crate::observe::overviews::Overviews;
 use crate::options::ServerOptions;
+use crate::outcome;
 use crate::passwords::{Claim, Passwords};
 use crate::redis::RedisStore;
 use crate::renewals::Renewals;
@@ -22,8 +23,8 @@ use quorate_archive::driver::{Bucket, Settings};
 use quorate_driver::{Handle, Keyspace, RequestOptions, Timing};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::ClusterVersion;
-use quorate_node::ShardStatus;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
+use quorate_node::{RefusalCause, ShardStatus};
 use quorate_redis_server::{Charge, Owner, run_fairly};
 use quorate_tls::ClientAddress;
 use quorate_types::{Lock, LogIndex, Term};
@@ -212,9 +213,9 @@ impl Server {
     /// The connection belongs to this user from now on. Returns the id of its account.
     pub(crate) fn assign(&self, user: &str) -> Result<Option<u64>, CallError> {
         if !self.connection.assign(Owner::User(user)) {
-            return Err(CallError::resource_exhausted(
-                "this user has its share of the connections of this node: close some",
-            ));
+            outcome::record_refused_user(&self.handle, user);
+            let text = "this user has its share of the connections of this node: close some";
+            return Err(CallError::resource_exhausted(text).caused_by(RefusalCause::Connections));
         }
         Ok(self.connection.holder.user_id())
     }

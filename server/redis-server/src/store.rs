@@ -236,6 +236,9 @@ pub trait Session: Send + 'static {
         async { Ok(GroupId::default()) }
     }
 
+    /// The connection is refused, because its user has its share of the connections.
+    fn on_too_many_connections(&self) {}
+
     /// Records a command in the audit log, if it belongs there. [`Session::execute`] records data
     /// commands itself.
     fn audit(&self, _name: &str, _database: u16, _arguments: &[Bytes], _reply: Option<&Reply>) {}

@@ -18,6 +18,7 @@
 
 pub use crate::access::Right;
 use crate::access::{Principal, Proof, scope};
+use crate::call_error::CallError;
 use crate::failure::{Cause, Failure};
 use crate::observe::audit::Recorded;
 use crate::observe::slow_log::{self, Ended};
@@ -88,6 +89,13 @@ fn refusal(code: ErrorCode, text: &str) -> Page {
     Page(json_error(code, text))
 }
 
+/// The response if the node has no room for a login.
+fn login_refusal(error: &CallError) -> Page {
+    let is_of_connections = error.cause() == RefusalCause::Connections.into();
+    let text = if is_of_connections { error.message() } else { "too many logins wait: try again" };
+    refusal(ErrorCode::Overloaded, text)
+}
+
 impl Arrival {
     #[must_use]
     pub fn new(server: Arc<Server>) -> Arrival {
@@ -116,9 +124,7 @@ impl Arrival {
             credentials::authenticate(&server, users.auth(), &request.headers, &request.extensions)
         };
         let principal = self.principal.get_or_try_init(authenticate).await;
-        let principal = principal
-            .map_err(|_| refusal(ErrorCode::Overloaded, "too many logins wait: try again"))?
-            .clone();
+        let principal = principal.map_err(|error| login_refusal(&error))?.clone();
 
         let caller = Caller { server, principal };
         if right == Right::Root {

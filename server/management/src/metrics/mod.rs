@@ -301,14 +301,15 @@ fn labels(method: Method) -> [(&'static str, &'static str); 3] {
 
 fn connections(text: &mut MetricsText, server: &Server) {
     let connections = &server.options.connections;
+    let responses = server.default_keyspace().keyspace.responses();
     text.gauge("quorate_client_connections", "Open client connections.", connections.open());
     text.gauge(
         "quorate_client_connections_max",
         "Maximum number of open client connections.",
         connections.max(),
     );
-    let help = "Client connections that were refused because too many were open.";
-    text.counter("quorate_client_connections_refused_total", help, connections.refused());
+    let help = "Connections of etcd, HTTP and Redis clients that were refused because the node or their user had too many.";
+    text.counter("quorate_client_connections_refused_total", help, responses.refused_connections());
     let help = "Client connections that were closed because the clients did not read and others needed the memory.";
     text.counter("quorate_client_connections_stalled_total", help, connections.stalled());
     let name = "quorate_client_memory_bytes";

@@ -92,7 +92,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Owner::Anybody
         };
         let clients_max = self.state.port.changeable.clients_max.load(Ordering::Relaxed);
-        self.state.is_closing |= !self.state.connected().holder.assign(owner, clients_max);
+        if !self.state.connected().holder.assign(owner, clients_max) {
+            self.state.is_closing = true;
+            self.session.on_too_many_connections();
+        }
         // The next commands are measured for this user, from the next poll on.
         self.busy_time = super::TURN;
         // They were checked for the previous user.

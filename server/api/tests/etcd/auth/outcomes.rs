@@ -5,7 +5,7 @@ use super::*;
 use crate::json_api::send;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use quorate_api::RedisStore;
+use quorate_api::{Connections, RedisStore};
 use quorate_driver::{AuditKind, Member, NodeConfig, ResponseOutcome, Running, node_id, start};
 use quorate_health::NodeStatus;
 use quorate_node::RefusalCause;
@@ -15,6 +15,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 const QUOTA_BYTES: usize = 64 << 10;
+/// More connections than any test opens.
+const MANY: usize = 1000;
 /// How often the test repeats what takes effect later, and how long it waits in between.
 const ATTEMPTS_MAX: usize = 2400;
 const PAUSE: Duration = Duration::from_millis(50);
@@ -26,6 +28,8 @@ enum Protocol {
     Http,
     Redis,
 }
+
+const PROTOCOLS: [Protocol; 4] = [Protocol::Grpc, Protocol::Json, Protocol::Http, Protocol::Redis];
 
 /// A name and a password.
 type Login = (&'static str, &'static str);
@@ -158,7 +162,7 @@ async fn redis(socket: &mut BufReader<TcpStream>, arguments: &[&str]) -> bool {
 }
 
 impl Node {
-    async fn start(protocol: Protocol, has_users: bool) -> Node {
+    async fn start(protocol: Protocol, has_users: bool, clients_max: usize) -> Node {
         let audit_dir = tempfile::tempdir().unwrap();
         let running = start(&NodeConfig {
             name: "a".to_owned(),
@@ -178,14 +182,15 @@ impl Node {
                 .unwrap();
         }
 
-        let front = serve_with(running.handle().clone(), options(TTL)).await;
+        let limited = ServerOptions { connections: Connections::new(clients_max), ..options(TTL) };
+        let front = serve_with(running.handle().clone(), limited).await;
         if has_users {
             guard(&mut auth(&front).await).await;
         }
 
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let redis_address = listener.local_addr().unwrap();
-        let config = quorate_redis_server::Config::default();
+        let config = quorate_redis_server::Config { clients_max, ..Default::default() };
         let serving =
             RedisStore::new(running.handle(), 4).serve(listener, config, std::future::pending());
         let redis_task = tokio::spawn(async { serving.await.unwrap() });
@@ -369,7 +374,7 @@ impl Node {
 }
 
 async fn check_cases(protocol: Protocol, has_users: bool) {
-    let node = Node::start(protocol, has_users).await;
+    let node = Node::start(protocol, has_users, MANY).await;
     let (_, shared) = protocol.data_and_keyspace();
     let mut expect = Records::default();
 
@@ -401,8 +406,7 @@ async fn check_cases(protocol: Protocol, has_users: bool) {
 
 #[tokio::test]
 async fn a_refusal_is_recorded_alike_over_each_protocol_with_and_without_a_login() {
-    let protocols = [Protocol::Grpc, Protocol::Json, Protocol::Http, Protocol::Redis];
-    let checks = protocols
+    let checks = PROTOCOLS
         .into_iter()
         .flat_map(|protocol| [false, true].map(|has_users| check_cases(protocol, has_users)));
     // Each one mostly waits for the monitor of its node.
@@ -411,7 +415,7 @@ async fn a_refusal_is_recorded_alike_over_each_protocol_with_and_without_a_login
 
 /// Sends Redis commands at once as `ann`. Returns what the node has recorded after a last `PING`.
 async fn records_of_pipeline(commands: &[u8]) -> Records {
-    let node = Node::start(Protocol::Redis, true).await;
+    let node = Node::start(Protocol::Redis, true, MANY).await;
     let mut socket = BufReader::new(TcpStream::connect(node.redis_address).await.unwrap());
     assert!(redis(&mut socket, &["AUTH", "ann", "annpw"]).await);
 
@@ -452,4 +456,29 @@ async fn a_password_that_is_no_text_is_a_failed_login() {
     let refusals = vec![(Some("root".to_owned()), false)];
     let expect = Records { failed_logins: 1, refusals, ..Records::default() };
     assert_eq!(records_of_pipeline(login).await, expect);
+}
+
+/// A user gets six of eight connections.
+async fn check_share_of_connections(protocol: Protocol) {
+    let node = Node::start(protocol, true, 8).await;
+    let (_, shared) = protocol.data_and_keyspace();
+    let mut occupied = Vec::new();
+    for _ in 0..6 {
+        occupied.push(node.occupy(shared).await);
+    }
+    assert!(!node.write(Some(ROOT), shared, "x").await, "{protocol:?}");
+
+    let errors = [(("default".to_owned(), ResponseOutcome::ServerError), 1)].into();
+    assert_eq!(node.records(), Records { errors, ..Records::default() }, "{protocol:?}");
+    let refused = node.running.handle().default_keyspace().responses().refused_connections();
+    assert_eq!(refused, 1, "{protocol:?}");
+
+    drop(occupied);
+    node.until_page("/v1/health", |page| page.contains("refuses new connections")).await;
+    node.close().await;
+}
+
+#[tokio::test]
+async fn a_connection_beyond_the_share_of_its_user_counts_as_refused() {
+    futures_util::future::join_all(PROTOCOLS.map(check_share_of_connections)).await;
 }

@@ -575,6 +575,10 @@ impl Session for RedisSession {
         Ok(id)
     }
 
+    fn on_too_many_connections(&self) {
+        outcome::record_refused_user(&self.store.handle, self.user().unwrap_or_default());
+    }
+
     fn audit(&self, name: &str, database: u16, arguments: &[Bytes], reply: Option<&Reply>) {
         let action = || name.replace('|', " ");
         if let Some(denial) = reply.and_then(Failure::of_denial) {

@@ -40,6 +40,8 @@ pub struct Responses {
     pub writes: AtomicU64,
     /// Logins with a wrong name or password. Only the default keyspace has users.
     failed_logins: AtomicU64,
+    /// The default keyspace counts these for the whole node.
+    refused_connections: AtomicU64,
     refusals: Mutex<BTreeMap<RefusalCause, (u64, String)>>,
 }
 
@@ -52,6 +54,7 @@ impl Default for Responses {
             reads: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             failed_logins: AtomicU64::new(0),
+            refused_connections: AtomicU64::new(0),
             refusals: Mutex::default(),
         }
     }
@@ -90,6 +93,15 @@ impl Responses {
     /// The number of logins with a wrong name or password, over all protocols.
     pub fn failed_logins(&self) -> u64 {
         self.failed_logins.load(Relaxed)
+    }
+
+    pub fn add_refused_connection(&self) {
+        self.refused_connections.fetch_add(1, Relaxed);
+    }
+
+    /// The number of connections that were refused because too many were open, over all protocols.
+    pub fn refused_connections(&self) -> u64 {
+        self.refused_connections.load(Relaxed)
     }
 
     /// The errors since the last call: their number, and the text of the first one.
