@@ -185,10 +185,15 @@ impl Arrival {
 
         let has_wrong_password =
             matches!(self.principal.get(), Some(Principal { proof: Proof::WrongPassword(_), .. }));
+        let (cause, audit_text) = if has_wrong_password {
+            (Cause::LoginFailed, format!("{status}: the user name or the password is wrong"))
+        } else {
+            (Cause::Denied, status.to_string())
+        };
         Some(Failure {
-            cause: if has_wrong_password { Cause::LoginFailed } else { Cause::Denied },
+            cause,
             keys: vec![Bytes::copy_from_slice(head.uri.path().as_bytes())],
-            audit_text: status.to_string().into(),
+            audit_text: audit_text.into(),
             ..failure.unwrap_or_else(|| Failure::refused(Cause::Denied, "permission denied"))
         })
     }

@@ -312,6 +312,8 @@ fn connections(text: &mut MetricsText, server: &Server) {
     text.counter("quorate_client_connections_refused_total", help, responses.refused_connections());
     let help = "Client connections that were closed because the clients did not read and others needed the memory.";
     text.counter("quorate_client_connections_stalled_total", help, connections.stalled());
+    let help = "Logins with a wrong name or password, over all protocols.";
+    text.counter("quorate_client_failed_logins_total", help, responses.failed_logins());
     let name = "quorate_client_memory_bytes";
     text.family(
         name,

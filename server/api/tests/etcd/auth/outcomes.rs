@@ -394,6 +394,16 @@ async fn check_cases(protocol: Protocol, has_users: bool) {
         }
         assert_eq!(node.records(), expect, "{protocol:?}, users: {has_users}, {case:?}");
 
+        if case.is_failed_login {
+            let line = "quorate_client_failed_logins_total 1\n";
+            node.until_page("/metrics", |page| page.contains(line)).await;
+            let log = node.running.handle().audit().recent().unwrap();
+            let says_why = log.iter().any(|record| {
+                let outcome = record.event.outcome.to_lowercase();
+                outcome.contains("wrongpass") || outcome.contains("password")
+            });
+            assert!(says_why, "{protocol:?}");
+        }
         if let Some((_, cause)) = case.counted {
             node.until_health_has(keyspace, cause).await;
         }

@@ -14,7 +14,7 @@ use super::summary::{Label, RequestSummary};
 use crate::access;
 use crate::access::{Identity, Principal, Proof};
 use crate::connections::Connection;
-use crate::failure::{Cause, Failure};
+use crate::failure::Failure;
 use crate::metadata::session::Seen;
 use crate::observe::audit;
 use crate::outcome::{self, Outcome};
@@ -29,7 +29,7 @@ use quorate_node::declaration::{Data, Level};
 use quorate_redis_data::pubsub::{Message, Notifications, Topic};
 use quorate_redis_data::{Command, Request, Response, Rights, Watched};
 use quorate_redis_server::{
-    Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, ReplyCode, Session,
+    Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, Session,
 };
 use quorate_resp::Reply;
 use quorate_tls::ClientAddress;

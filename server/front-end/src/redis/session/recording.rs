@@ -4,6 +4,7 @@
 //! reply, and the replies of shards when the whole request ends.
 
 use super::RedisSession;
+use crate::access::Principal;
 use crate::failure::{Cause, Failure};
 use crate::observe::slow_log::{self, Ended};
 use crate::outcome::{self, Outcome};
@@ -11,7 +12,7 @@ use crate::redis::summary::Label;
 use quorate_driver::Keyspace;
 use quorate_node::RefusalCause;
 use quorate_redis_data::{Command, Response};
-use quorate_redis_server::{CommandFailure, Quorum};
+use quorate_redis_server::{CommandFailure, Quorum, ReplyCode};
 use quorate_resp::Reply;
 use std::time::Duration;
 
@@ -171,6 +172,13 @@ impl RedisSession {
             keyspace_name: self.databases.get(database).map(|keyspace| keyspace.name().as_bytes()),
             ..self.request(label.map_or("", |label| label.command), keyspace)
         };
+        outcome::record(request, Outcome::Failed(&failure));
+    }
+
+    /// `principal` has the user that the client claims to be.
+    pub(super) fn record_failed_login(&self, principal: &Principal) {
+        let failure = Failure::refused(Cause::LoginFailed, ReplyCode::WrongPassword.name());
+        let request = outcome::Request { principal: Some(principal), ..self.request("AUTH", None) };
         outcome::record(request, Outcome::Failed(&failure));
     }
 
