@@ -24,7 +24,8 @@ use crate::requests::exchange::Exchange;
 use crate::server::Server;
 use http::HeaderMap;
 use http::request::Parts;
-use quorate_kv::{User, View};
+use quorate_driver::Keyspace;
+use quorate_kv::{Need, User, View};
 use quorate_node::RefusalCause;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 use std::sync::Arc;
@@ -46,7 +47,20 @@ pub(crate) async fn authorize(
     let mut call = Rpc::read(server, method, &request.headers, exchange.principal.clone())?;
     let mut users = call.served.keyspace.local_view();
     if rights::of(method) != Right::Open {
-        exchange.principal = authenticate(&call, method, request, &mut users).await?;
+        let principal = authenticate(&call, request, &mut users).await?;
+        let needs_majority = may_be_outdated(&call, method, &principal);
+        exchange.principal = principal.confirmed();
+        if needs_majority {
+            // The credentials match this node's users, so the call counts even if this fails.
+            exchange.keyspace = Some(presumed_keyspace(
+                &call,
+                method,
+                &request.headers,
+                &exchange.principal,
+                &users,
+            ));
+            users = Box::pin(call.newest_view()).await?;
+        }
         call.principal = exchange.principal.clone();
         let admitted = admit(&mut call, method, &request.headers, &users).await;
 
@@ -67,7 +81,6 @@ pub(crate) async fn authorize(
 /// Replaces `users` with the newest ones if the token needs that.
 async fn authenticate(
     call: &Rpc,
-    method: Method,
     request: &Parts,
     users: &mut Arc<View>,
 ) -> Result<Principal, CallError> {
@@ -79,24 +92,44 @@ async fn authenticate(
         *users = Box::pin(call.newest_view()).await?;
     }
 
-    let principal = credentials::authenticate(
-        &call.server,
-        users.auth(),
-        &request.headers,
-        &request.extensions,
-    )
-    .await?;
+    credentials::authenticate(&call.server, users.auth(), &request.headers, &request.extensions)
+        .await
+}
 
-    let may_be_outdated = match principal.proof {
+/// Whether a majority must confirm the user before the call.
+fn may_be_outdated(call: &Rpc, method: Method, principal: &Principal) -> bool {
+    match principal.proof {
+        _ if matches!(method, Method::Status | Method::MemberList) => false,
         Proof::Unconfirmed(_) => true,
         // Rate limits stay available in a partition.
         Proof::Password(_) => !call.served.has_leader() && method != Method::ShouldRateLimit,
         _ => false,
-    };
-    if may_be_outdated && !matches!(method, Method::Status | Method::MemberList) {
-        *users = Box::pin(call.newest_view()).await?;
     }
-    Ok(principal.confirmed())
+}
+
+/// The keyspace that a call counts for while it waits for that confirmation.
+#[cold]
+fn presumed_keyspace(
+    call: &Rpc,
+    method: Method,
+    headers: &HeaderMap,
+    principal: &Principal,
+    users: &View,
+) -> Keyspace {
+    let auth = users.auth();
+    let named = headers.get(KEYSPACE).and_then(|name| name.to_str().ok());
+    let homes = principal.user(auth).into_iter().flat_map(|user| &user.homes);
+    let may_use = |name: &str| {
+        principal.permit(auth, users, scope(&call.server.handle, name), &[Need::Admitted]).is_ok()
+    };
+
+    let keyspaces = call.server.keyspaces();
+    let served = named
+        .into_iter()
+        .chain(homes.map(String::as_str))
+        .filter(|name| !method.is_about_cluster() && may_use(name))
+        .find_map(|name| keyspaces.get(name));
+    served.unwrap_or(&call.served).keyspace.clone()
 }
 
 /// Selects the keyspace of the call, if the client has the right for the method there.

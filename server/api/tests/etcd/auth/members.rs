@@ -2,6 +2,7 @@
 
 use super::super::cluster::Cluster;
 use super::*;
+use quorate_driver::ResponseOutcome;
 
 fn revoke(key: &str, end: &str) -> pb::AuthRoleRevokePermissionRequest {
     let key = key.as_bytes().to_vec().into();
@@ -70,13 +71,23 @@ async fn a_login_without_a_majority_shows_only_the_state_of_the_cluster() {
     let local = |key| by(&ann, pb::RangeRequest { serializable: true, ..get(key) });
     kv.range(local("a")).await.unwrap();
     check(kv.range(local("z")).await, Code::PermissionDenied, DENIED);
+    let keyspace = cluster.handles().remove(0).default_keyspace();
+    let failures = || -> u64 {
+        let counts = keyspace.responses().counts();
+        [ResponseOutcome::Timeout, ResponseOutcome::ServerError]
+            .into_iter()
+            .filter_map(|outcome| counts.get(&("Range", outcome)))
+            .sum()
+    };
     // The second one is `root:rootpw`.
     for credentials in [&root, "Basic cm9vdDpyb290cHc="] {
+        let before = failures();
         let refused = kv
             .range(by(credentials, pb::RangeRequest { serializable: true, ..get("a") }))
             .await
             .unwrap_err();
         assert_eq!(refused.code(), Code::Unavailable, "{refused}");
+        assert_eq!(failures(), before + 1, "a login does not hide the outage");
     }
     let mut maintenance = pb::maintenance_client::MaintenanceClient::new(front.channel().await);
     maintenance.status(by(&root, pb::StatusRequest {})).await.unwrap();
