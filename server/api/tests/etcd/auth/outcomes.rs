@@ -135,7 +135,7 @@ impl Protocol {
             keyspace("redis", "redis", 0, ""),
             keyspace("frozen", data, 1, "read_only = true"),
             keyspace("small", data, 2, &format!("quota_bytes = {QUOTA_BYTES}")),
-            keyspace("narrow", data, 3, "quota_connections = 1"),
+            keyspace("narrow", data, 3, "quota_connections = 1\naudit = 'writes'"),
         ];
         Declarations::parse(&all.concat()).unwrap()
     }
@@ -411,6 +411,12 @@ async fn check_cases(protocol: Protocol, has_users: bool) {
             node.until_page("/v1/health", |page| page.contains(finding)).await;
         }
     }
+
+    // Only `narrow` audits writes. It has accepted two, and refused one for its quota.
+    let log = node.running.handle().audit().recent().unwrap();
+    let writes = log.iter().filter(|record| record.kind == AuditKind::Write);
+    let outcomes: Vec<_> = writes.map(|record| record.event.outcome.as_str()).collect();
+    assert_eq!(outcomes, ["ok", "ok"], "{protocol:?}, users: {has_users}");
     node.close().await;
 }
 
