@@ -236,6 +236,10 @@ pub trait Session: Send + 'static {
         async { Ok(GroupId::default()) }
     }
 
+    /// A command is refused, because it is unknown or has invalid arguments. `name` is `None` for
+    /// an unknown one.
+    fn on_invalid_command(&self, _name: Option<&'static str>, _database: u16) {}
+
     /// The connection is refused, because its user has its share of the connections.
     fn on_too_many_connections(&self) {}
 

@@ -304,7 +304,10 @@ impl RedisSession {
         let commands =
             match commands.into_iter().map(parse).collect::<Result<Vec<Command>, Reply>>() {
                 Ok(commands) => commands,
-                Err(refusal) => return refusal,
+                Err(refusal) => {
+                    self.on_invalid_command(None, database);
+                    return refusal;
+                }
             };
         memory.poll(std::time::Instant::now(), || self.store.usage());
         let takes_memory = commands.iter().any(|command| command.spec().may_take_memory());

@@ -229,7 +229,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             .map_or(self.state.database, |transaction| transaction.database);
         let mut command = match Command::new(spec, request, database) {
             Ok(command) => command,
-            Err(refusal) => return Some(Next::Refuse(refusal)),
+            Err(refusal) => {
+                self.session.on_invalid_command(Some(spec.name), database);
+                return Some(Next::Refuse(refusal));
+            }
         };
 
         // The user can change only between two batches, and the store checks again.
@@ -315,11 +318,19 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     async fn take_other(&mut self, request: Vec<Bytes>) -> io::Result<()> {
         let command = match table::find(&request) {
             Found::ServerCommand(command) => command,
-            Found::Refused(refusal) => return self.refuse_own(&request[0], &refusal).await,
+            Found::Refused(refusal) => {
+                // Only what a session executes counts. Libraries probe for the other commands.
+                let executed = ["watch", "exec", "exec.strict"];
+                if let Some(name) = executed.into_iter().find(|name| is(&request[0], name)) {
+                    self.session.on_invalid_command(Some(name), self.state.database);
+                }
+                return self.refuse_own(&request[0], &refusal).await;
+            }
             Found::Nothing => {
                 if ["post", "host:"].iter().any(|name| is(&request[0], name)) {
                     return self.end_attack().await;
                 }
+                self.session.on_invalid_command(None, self.state.database);
                 if let Some(absent) = unsupported::respond(&request[0]) {
                     return self.refuse(&absent).await;
                 }

@@ -498,3 +498,23 @@ async fn check_share_of_connections(protocol: Protocol) {
 async fn a_connection_beyond_the_share_of_its_user_counts_as_refused() {
     futures_util::future::join_all(PROTOCOLS.map(check_share_of_connections)).await;
 }
+
+#[tokio::test]
+async fn an_invalid_redis_command_is_a_client_error_unless_its_client_is_anonymous() {
+    let node = Node::start(Protocol::Redis, true, MANY).await;
+    let mut socket = BufReader::new(TcpStream::connect(node.redis_address).await.unwrap());
+    let invalid: [&[&str]; 4] = [&["GET"], &["WATCH"], &["NOPE"], &["CLIENT", "NOPE"]];
+    for command in invalid {
+        assert!(!redis(&mut socket, command).await);
+    }
+    assert_eq!(node.records(), Records::default());
+
+    assert!(redis(&mut socket, &["AUTH", ROOT.0, ROOT.1]).await);
+    for command in invalid {
+        assert!(!redis(&mut socket, command).await);
+    }
+    let counts = node.running.handle().keyspace("redis").unwrap().responses().counts();
+    let expect = ["get", "watch", "other"].map(|name| ((name, ResponseOutcome::ClientError), 1));
+    assert_eq!(counts, BTreeMap::from(expect));
+    node.close().await;
+}

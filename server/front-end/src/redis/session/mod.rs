@@ -25,6 +25,7 @@ use quorate_driver::{
     RoutedResponse, ShardHandle, audit_name,
 };
 use quorate_kv::{Need, User};
+use quorate_node::RefusalCause;
 use quorate_node::declaration::{Data, Level};
 use quorate_redis_data::pubsub::{Message, Notifications, Topic};
 use quorate_redis_data::{Command, Request, Response, Rights, Watched};
@@ -573,6 +574,16 @@ impl Session for RedisSession {
             return Err(failure);
         }
         Ok(id)
+    }
+
+    #[cold]
+    fn on_invalid_command(&self, name: Option<&'static str>, database: u16) {
+        let name = name.unwrap_or("other");
+        // An anonymous client must not cause a finding.
+        let label = self.user().map(|_| Label::named(name, database));
+        let failure =
+            Failure::refused(RefusalCause::Client, "ERR unknown command or wrong arguments");
+        self.record_failure(label, name, database, failure);
     }
 
     fn on_too_many_connections(&self) {
