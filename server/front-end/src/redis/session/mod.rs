@@ -144,12 +144,6 @@ impl RedisSession {
         }
     }
 
-    fn record_failed_login(&self, principal: &Principal) {
-        let failure = Failure::refused(Cause::LoginFailed, ReplyCode::WrongPassword.name());
-        let request = outcome::Request { principal: Some(principal), ..self.request("AUTH", None) };
-        outcome::record(request, Outcome::Failed(&failure));
-    }
-
     fn command_event(&self, command: &Command) -> AuditEvent {
         let keys = command.keys().map(|key| audit_name(key)).collect();
         self.audit_event(command.spec().name, command.database(), keys)
