@@ -85,8 +85,9 @@ impl CallError {
         self
     }
 
+    /// Names a key for the audit log, unless the error already has one.
     pub(crate) fn with_key(mut self, key: Option<Bytes>) -> CallError {
-        self.0.key = key;
+        self.0.key = self.0.key.take().or(key);
         self
     }
 

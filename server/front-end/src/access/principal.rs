@@ -9,6 +9,7 @@ use crate::failure::Cause;
 use quorate_driver::{AuditEvent, Keyspace, Requester, audit_name};
 use quorate_kv::{Auth, By, Need, Scope, User, View};
 use quorate_tls::ClientAddress;
+use quorate_types::Bytes;
 use std::net::IpAddr;
 
 /// A client whose credentials were checked. Only this crate creates one.
@@ -151,8 +152,15 @@ impl Principal {
             }
             _ => return Err(error::invalid_token()),
         }
-        view.permit_with(auth, self.by(auth).as_ref(), scope, needs)
-            .map_err(|refused| error::read(&refused))
+
+        let by = self.by(auth);
+        let check = |needs: &[Need<'_>]| view.permit_with(auth, by.as_ref(), scope, needs);
+        let Err(refused) = check(needs) else { return Ok(()) };
+
+        // Only the key of a known user goes to the audit log.
+        let denied = needs.iter().find(|need| check(std::slice::from_ref(need)).is_err());
+        let key = self.name().and(denied).and_then(key_of);
+        Err(error::read(&refused).with_key(key))
     }
 
     /// What the audit log says about a request of this client, without targets and outcome.
@@ -165,5 +173,14 @@ impl Principal {
             action: audit_name(action.as_bytes()),
             ..AuditEvent::default()
         }
+    }
+}
+
+/// The key that a permission is needed for, or the first key of its range.
+fn key_of(need: &Need<'_>) -> Option<Bytes> {
+    match need {
+        Need::Read(range) | Need::Write(range) => Some(range.key.clone()),
+        Need::ReadKey(key) | Need::WriteKey(key) => Some(Bytes::copy_from_slice(key)),
+        _ => None,
     }
 }

@@ -467,6 +467,16 @@ async fn a_denied_watch_is_audited_with_the_key_that_was_denied() {
 }
 
 #[tokio::test]
+async fn a_denied_etcd_read_is_audited_with_its_key() {
+    let node = Node::start(Protocol::Json, true, MANY).await;
+    let login = authorization(Some(("ann", "annpw")));
+    let response = send(node.front.address, "POST /v3/kv/range", &login, r#"{"key":"eg=="}"#).await;
+    assert_eq!(response.status, 403);
+    assert_eq!(node.records().refusals, one_denial().refusals);
+    node.close().await;
+}
+
+#[tokio::test]
 async fn a_password_that_is_no_text_is_a_failed_login() {
     let login = b"*3\r\n$4\r\nAUTH\r\n$4\r\nroot\r\n$1\r\n\xff\r\n";
     let refusals = vec![(Some("root".to_owned()), false)];
