@@ -20,7 +20,7 @@ use std::time::Instant;
 use tokio::sync::watch;
 
 const DEFAULT_MAX: usize = 16_384;
-/// How many connections can exceed the limit, because they replace those of strangers.
+/// How many connections can exceed the limit, because they replace those of anonymous clients.
 const CLOSING_MAX: usize = 16;
 
 /// A limit on connections. Clones share it.
@@ -84,7 +84,7 @@ impl Connections {
         let has_room = shared.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok();
         // A connection that is closed counts for another moment.
         if has_room
-            || self.open() < shared.max + CLOSING_MAX && accounts.close_stranger(PortKind::Http)
+            || self.open() < shared.max + CLOSING_MAX && accounts.close_anonymous(PortKind::Http)
         {
             shared.open.fetch_add(usize::from(!has_room), Ordering::Relaxed);
             let shared = shared.clone();

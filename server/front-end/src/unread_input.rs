@@ -60,7 +60,7 @@ impl UnreadInput {
         let mut counts = self.counts.hold();
         change(&mut counts);
         let len_bytes = counts.len_bytes.min(CONNECTION_WINDOW_LEN_BYTES as usize);
-        // No handler waits for a stranger.
+        // No handler waits for an anonymous client.
         if len_bytes.abs_diff(counts.charge.len_bytes()) >= STEP_LEN_BYTES
             && self.holder.user_id().is_some()
         {

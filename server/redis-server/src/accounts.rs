@@ -33,10 +33,10 @@ const UNLIMITED_BYTES: usize = 1 << 30;
 const ANONYMOUS_SHARE: usize = 4;
 /// One of their connections may hold their allowance divided by this. So it cannot push out all
 /// logins in progress.
-const STRANGER_CONNECTION_SHARE: usize = 8;
+const ANONYMOUS_CONNECTION_SHARE: usize = 8;
 /// The memory of an idle connection, by the kind of port.
 const IDLE_BYTES: [usize; 2] = [24 << 10, 64 << 10];
-/// One of this many oldest connections of strangers is closed.
+/// One of this many oldest connections of anonymous clients is closed.
 const OLDEST_MAX: usize = 64;
 
 /// Whose account a connection belongs to.
@@ -229,7 +229,7 @@ impl Accounts {
 
     /// Closes the oldest connection without a login, for a port that has too many. False if there
     /// is none.
-    pub fn close_stranger(&self, kind: PortKind) -> bool {
+    pub fn close_anonymous(&self, kind: PortKind) -> bool {
         self.anonymous.oldest(kind).map(|oldest| oldest.evict()).is_some()
     }
 
@@ -369,7 +369,7 @@ impl Holder {
         let account = holding.account.as_ref()?;
         let (held_bytes, share_bytes) = match self.accounts.owner_of(account) {
             Owner::Anonymous => {
-                (holding.len_bytes, max_bytes / ANONYMOUS_SHARE / STRANGER_CONNECTION_SHARE)
+                (holding.len_bytes, max_bytes / ANONYMOUS_SHARE / ANONYMOUS_CONNECTION_SHARE)
             }
             Owner::User(_) => (account.held_bytes.load(Relaxed), max_bytes / 2),
             // The rest is for the responses.
@@ -379,8 +379,8 @@ impl Holder {
         (held_bytes + len_bytes <= share_bytes).then(|| self.charge(len_bytes))
     }
 
-    /// The memory of the idle connection of a stranger. For others, the number of connections is
-    /// limited.
+    /// The memory of the idle connection of an anonymous client. For others, the number of
+    /// connections is limited.
     fn idle_bytes(&self, account: &Account) -> usize {
         if account.id == self.accounts.anonymous.id { IDLE_BYTES[self.kind as usize] } else { 0 }
     }
@@ -534,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_strangers_spares_a_slow_login_from_another_address() {
+    fn a_flood_of_anonymous_clients_spares_a_slow_login_from_another_address() {
         let accounts = accounts();
         let (slow, is_closed) = connect(&accounts, Owner::Anonymous);
         slow.set_address([10, 0, 0, 1].into());

@@ -116,7 +116,7 @@ impl Clients {
         accounts: &Arc<Accounts>,
     ) -> Option<Entry> {
         let mut list = self.list.hold();
-        if list.open.len() >= max && !accounts.close_stranger(PortKind::Redis) {
+        if list.open.len() >= max && !accounts.close_anonymous(PortKind::Redis) {
             let is_silent = |connected: &&Arc<Connected>| {
                 let is_old = now.saturating_duration_since(connected.since) > SILENCE;
                 is_old && !connected.is_closed() && connected.seen().traffic.received_len_bytes == 0

@@ -10,14 +10,14 @@ pub enum Script {
     /// For servers without a password.
     Connection,
     /// For servers that require the password "secret".
-    Stranger,
+    Anonymous,
 }
 
 impl Script {
     fn lines(self) -> &'static str {
         match self {
             Script::Connection => include_str!("connection.txt"),
-            Script::Stranger => include_str!("stranger.txt"),
+            Script::Anonymous => include_str!("anonymous.txt"),
         }
     }
 }

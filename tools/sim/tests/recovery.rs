@@ -130,7 +130,7 @@ fn begin_split(list: &mut ClusterMetadata) {
         leader_region: None,
         replication_factor: Some(3),
         awaited_version: 0,
-        gate: quorate_membership::Restrictions::default(),
+        restrictions: quorate_membership::Restrictions::default(),
     };
     list.catalog.keyspaces.insert(LOW, entry);
 }

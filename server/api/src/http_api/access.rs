@@ -28,7 +28,7 @@ pub(super) fn check<B>(
     is_advertised: impl Fn(&str) -> bool,
 ) -> Result<(), (ErrorCode, String)> {
     let host = host_name(request);
-    // No stranger can send a page under a name that the operator has given to this node.
+    // No other site can send a page under a name that the operator has given to this node.
     let is_named = || {
         options.host_whitelist.iter().flatten().any(|listed| listed == host) || is_advertised(host)
     };

@@ -135,7 +135,7 @@ async fn a_node_that_waits_for_access_control_shows_only_its_status_and_only_to_
     };
     tokio::select! {
         status = observed => assert_eq!(status.keyspaces[0].refusals, [], "no client has sent a request"),
-        _ = get("GET /v1/status", "") => panic!("a stranger got a response"),
+        _ = get("GET /v1/status", "") => panic!("an anonymous client got a response"),
         _ = get("GET /v1/status", &other) => panic!("a wrong password got a response"),
         _ = get("GET /v1/locks", &first) => panic!("another page got a response"),
     }

@@ -70,7 +70,7 @@ impl Principal {
         }
     }
 
-    /// The name of its user. `None` for a stranger, and while access control is disabled.
+    /// The name of its user. `None` for an anonymous client, and while access control is disabled.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
         self.identity().map(|identity| identity.name.as_str())

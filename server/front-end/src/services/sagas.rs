@@ -44,7 +44,7 @@ struct Drivers {
 type Tenure = (GroupId, u32);
 
 fn tenure_of(keyspace: &Keyspace) -> Tenure {
-    (keyspace.id(), keyspace.declaration().gate.returns)
+    (keyspace.id(), keyspace.declaration().restrictions.returns)
 }
 
 /// Starts to drive a node's sagas. They may call `hosts`, with the secrets in the file

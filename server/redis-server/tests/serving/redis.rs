@@ -44,7 +44,7 @@ fn unauthenticated_clients_are_served_as_by_redis() {
     check(
         &redis,
         &Server::start(Config::default(), Some("secret")),
-        Script::Stranger,
+        Script::Anonymous,
         Protocol::Resp2,
     );
 }

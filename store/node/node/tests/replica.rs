@@ -271,7 +271,7 @@ impl Cluster {
         );
         let declared = quorate_node::declaration::Declarations::parse(&text).expect("valid");
         for member in self.members.values_mut() {
-            member.replica.follow_gate(declared.get("carts").expect("declared"));
+            member.replica.follow_restrictions(declared.get("carts").expect("declared"));
         }
     }
 

@@ -243,7 +243,7 @@ impl Opener {
             guard,
         };
         let mut replica = Replica::open(options, recovered, now(), seed)?;
-        replica.follow_gate(keyspace);
+        replica.follow_restrictions(keyspace);
         Ok((replica, write))
     }
 

@@ -50,7 +50,7 @@ pub struct CatalogEntry {
     /// The last change of this keyspace that is complete only when all members have confirmed it; 0
     /// if there is none.
     pub awaited_version: u64,
-    pub gate: Restrictions,
+    pub restrictions: Restrictions,
 }
 
 /// Whether clients can use a keyspace. Times are Unix times in seconds.

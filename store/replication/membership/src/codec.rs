@@ -39,7 +39,7 @@ layout! {
     struct CatalogChange { version, first_candidate, keyspaces, job, members, silent }
     struct CatalogEntry {
         declaration, state, shards, splits, splitting, has_leader, is_placeable, leader_region,
-        replication_factor, awaited_version, gate
+        replication_factor, awaited_version, restrictions
     }
     enum KeyspaceState: "keyspace state" {
         1 = Creating,
@@ -120,7 +120,7 @@ mod tests {
         let entry = CatalogEntry {
             splits: quorate_types::ShardSet::default(),
             splitting: None,
-            gate: crate::Restrictions::default(),
+            restrictions: crate::Restrictions::default(),
             declaration: "d".to_owned(),
             state: KeyspaceState::Deleted { until_s: 9 },
             shards: 4,
@@ -140,7 +140,7 @@ mod tests {
         };
         let change =
             [1, 0xac, 0x02, 1, 0x80, 0x02, 1, b'd', 3, 9, 4, 0, 0, 0, 0, 0, 1, 0, 0, 1, 3, 2];
-        // An open gate, neither a job nor a change of members, and one silent member.
+        // No restrictions, neither a job nor a change of members, and one silent member.
         let change = [&change[..], &[1, 0, 0, 0, 0, 0, 0, 1, 2]].concat();
         check(&MemberCommand::from(keyspaces.clone()), &[&[67], &change]);
         let bootstrap = MemberCommand::Bootstrap {

@@ -138,7 +138,7 @@ impl CatalogOracle {
     fn note_published(&mut self, declarations: &Declarations) {
         for known in self.keyspaces.values_mut() {
             let source = known.declared.newest();
-            let destination = source.gate.stage.destination().filter(|_| known.is_serving);
+            let destination = source.restrictions.stage.destination().filter(|_| known.is_serving);
             if let Some(copy) = declarations.iter().find(|copy| Some(copy.id) == destination) {
                 known.is_replaced = copy.name == source.name;
                 self.published.push(Published { source: source.clone(), copy: copy.clone() });

@@ -139,7 +139,7 @@ impl Oracle {
             level: keyspace.level,
             max_staleness,
             is_on_disk,
-            is_loading: keyspace.gate.stage == Stage::Loading,
+            is_loading: keyspace.restrictions.stage == Stage::Loading,
         }
     }
 

@@ -84,7 +84,7 @@ impl<'a> RedisFrontEnd<'a> {
 
         let routing = routing(node, &declared, &call);
         let local = self.hosts[&node].clock.local(self.env.now());
-        routing.set_in_job(local, declared.gate.stage != Stage::Open);
+        routing.set_in_job(local, declared.restrictions.stage != Stage::Open);
 
         if let RedisWork::Execute(body) = &call.work
             && routing.needs_retry(local, body)

@@ -107,7 +107,7 @@ async fn a_certificate_names_a_user_where_one_is_demanded() {
     someone.get("a").await.unwrap();
     assert!(someone.put("a", "1").await.unwrap_err().to_string().contains("permission denied"));
     assert!(
-        client("stranger", None)
+        client("unknown", None)
             .get("a")
             .await
             .unwrap_err()
@@ -115,7 +115,7 @@ async fn a_certificate_names_a_user_where_one_is_demanded() {
             .contains("permission denied")
     );
     let ann = User { name: "ann".into(), password: "annpw".into() };
-    client("stranger", Some(ann)).put("a", "1").await.unwrap();
+    client("unknown", Some(ann)).put("a", "1").await.unwrap();
     let log_in = pb::AuthenticateRequest { name: "someone".into(), password: String::new() };
     let refused = auth(&plain).await.authenticate(log_in).await;
     let text = "etcdserver: authentication failed, invalid user ID or password";

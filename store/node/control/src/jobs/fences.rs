@@ -82,8 +82,11 @@ impl Round {
         needs_all: bool,
     ) -> Option<Counts> {
         let metadata = &context.cluster.metadata;
-        let version =
-            metadata.catalog.keyspaces.get(&keyspace.id).map_or(0, |entry| entry.gate.version);
+        let version = metadata
+            .catalog
+            .keyspaces
+            .get(&keyspace.id)
+            .map_or(0, |entry| entry.restrictions.version);
         let mut is_early = needs_all && metadata.unconfirmed(version).next().is_some();
         bug!(SWITCH_WITHOUT_MEMBERS, is_early = false);
         if is_early && !self.is_sent {
@@ -107,8 +110,9 @@ pub(super) fn needs_all_members(metadata: &ClusterMetadata, keyspace: &Keyspace)
 pub(super) fn describe_delay(context: &Context<'_>, keyspace: &Keyspace) -> String {
     let cluster = context.cluster;
     let entry = cluster.metadata.catalog.keyspaces.get(&keyspace.id);
-    let behind =
-        cluster.names_of(cluster.metadata.unconfirmed(entry.map_or(0, |entry| entry.gate.version)));
+    let behind = cluster.names_of(
+        cluster.metadata.unconfirmed(entry.map_or(0, |entry| entry.restrictions.version)),
+    );
     let name = &keyspace.name;
     if behind.is_empty() {
         format!("the shards of keyspace {name:?} were not ready in time")

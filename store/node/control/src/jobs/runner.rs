@@ -157,7 +157,7 @@ impl Context<'_> {
     /// Whether the keyspace with this id exports its keys to the hidden one.
     pub fn is_exporting(&self, from: GroupId) -> bool {
         let entry = self.cluster.metadata.catalog.keyspaces.get(&from);
-        entry.is_some_and(|entry| entry.gate.stage.destination().is_some())
+        entry.is_some_and(|entry| entry.restrictions.stage.destination().is_some())
     }
 
     pub fn call(&mut self, tag: usize, work: Work) {

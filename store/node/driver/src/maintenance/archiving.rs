@@ -217,7 +217,7 @@ impl Session<'_> {
         let mut led = Vec::new();
         // A keyspace that a job still fills gets its first snapshot when it begins to serve.
         let is_complete = |keyspace: &Keyspace| {
-            keyspace.declaration().gate.stage != quorate_membership::Stage::Loading
+            keyspace.declaration().restrictions.stage != quorate_membership::Stage::Loading
         };
         for keyspace in self.node.hosted_keyspaces().filter(is_complete) {
             if keyspace.has_leader() {

@@ -155,7 +155,7 @@ impl Host {
             let routing =
                 Routing::new(keyspace.shard_map(), timeout, shared.waiters.first(), meter);
             routing.declare(keyspace.shard_map(), keyspace.shard_set());
-            routing.set_in_job(clock.now(), keyspace.gate.stage != Stage::Open);
+            routing.set_in_job(clock.now(), keyspace.restrictions.stage != Stage::Open);
             Arc::new(Hosted::new(
                 keyspace,
                 false,
@@ -248,7 +248,7 @@ impl Host {
 
 /// Passes a new declaration to the shards. Requests that arrive later are behind it in all queues.
 fn declare(hosted: &Hosted, keyspace: Keyspace, now: Time, done: &Done) {
-    hosted.routing.set_in_job(now, keyspace.gate.stage != Stage::Open);
+    hosted.routing.set_in_job(now, keyspace.restrictions.stage != Stage::Open);
     let keyspace = Arc::new(keyspace);
     let mut executors: Vec<&Inbox> = Vec::new();
     for shard in hosted.shards.iter() {

@@ -133,7 +133,8 @@ impl Handle {
     ) -> Result<(), RequestFailure> {
         if keyspace.data == Data::Keys {
             let hosted = self.hosted_keyspace(keyspace.id).ok_or(RequestFailure::NoKeyspace)?;
-            let fence = Envelope::by_node(Command::Fence { version: keyspace.gate.version });
+            let fence =
+                Envelope::by_node(Command::Fence { version: keyspace.restrictions.version });
             // The catalog has the change already, so each failure leaves its outcome open.
             let logged = hosted.execute_traced(fence, RequestOptions::default()).await;
             return logged.map(drop).map_err(|_| RequestFailure::TimedOut);
@@ -141,7 +142,7 @@ impl Handle {
 
         let deadline = Instant::now() + self.timing().request_timeout();
         for shard in keyspace.shards() {
-            let request = TransferRequest::Fence { version: keyspace.gate.version };
+            let request = TransferRequest::Fence { version: keyspace.restrictions.version };
             let work = Work::Transfer { shard, request, quorum: Quorum::default() };
             while !matches!(
                 self.work(work.clone()).await,

@@ -99,7 +99,7 @@ impl Keyspace {
     /// Whether a job has closed the keyspace, so that its shards refuse all requests. The result of
     /// the job contains all earlier writes.
     pub(crate) fn is_fenced(&self) -> bool {
-        self.first_shard().group.declaration.load().gate.stage.is_closed()
+        self.first_shard().group.declaration.load().restrictions.stage.is_closed()
     }
 
     /// The maximum size of the data, in a keyspace with etcd keys.
@@ -272,7 +272,8 @@ impl Keyspace {
         }
 
         // Only during a job can a write be held, so only then is it copied.
-        while self.first_shard().group.declaration.load().gate.stage.destination().is_some() {
+        while self.first_shard().group.declaration.load().restrictions.stage.destination().is_some()
+        {
             let response = self.propose_once(envelope.clone(), options, deadline).await?;
             if response.outcome != Err(Refusal::Held)
                 || self.node.clock.until(deadline) < 4 * HELD_PAUSE

@@ -12,7 +12,7 @@ use quorate_types::{GroupId, RequestFailure, bug};
 /// What a shard needs of its declaration for each request.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Admission {
-    pub gate: Restrictions,
+    pub restrictions: Restrictions,
     is_read_only: bool,
     lost_databases: u16,
 }
@@ -27,13 +27,13 @@ impl Keyspace {
         if self.read_only && envelope.command.changes_data() {
             return Err(RequestFailure::ReadOnly);
         }
-        envelope.catalog_version = Some(self.gate.version).filter(|version| *version > 0);
+        envelope.catalog_version = Some(self.restrictions.version).filter(|version| *version > 0);
         Ok(())
     }
 
     pub(crate) fn admission(&self) -> Admission {
         Admission {
-            gate: self.gate,
+            restrictions: self.restrictions,
             is_read_only: self.read_only,
             lost_databases: self.lost_databases,
         }
@@ -42,7 +42,7 @@ impl Keyspace {
     /// Identifies the keyspace for its clients. A conversion changes its id, but not this.
     #[must_use]
     pub fn lineage(&self) -> GroupId {
-        self.gate.origin.unwrap_or(self.id)
+        self.restrictions.origin.unwrap_or(self.id)
     }
 
     /// What it can hold.
@@ -57,7 +57,7 @@ impl Admission {
     #[inline]
     pub fn refusal(&self, request: &ShardRequest) -> Option<RequestFailure> {
         let is_restricted =
-            self.gate.stage.is_closed() || self.is_read_only || self.lost_databases != 0;
+            self.restrictions.stage.is_closed() || self.is_read_only || self.lost_databases != 0;
         if is_restricted { self.restricted_refusal(request) } else { None }
     }
 
@@ -74,7 +74,7 @@ impl Admission {
         request: &ShardRequest,
         commands: &mut dyn Iterator<Item = &Command>,
     ) -> Option<RequestFailure> {
-        if self.gate.stage.is_closed() {
+        if self.restrictions.stage.is_closed() {
             bug!(READS_PASS_FENCE, return (!request.is_read()).then_some(RequestFailure::Fenced));
             return Some(RequestFailure::Fenced);
         }
@@ -101,7 +101,7 @@ impl Admission {
     /// Whether the catalog of this node is recent enough for the request of a job, and agrees with
     /// it.
     pub fn allows(&self, request: &TransferRequest) -> bool {
-        match (request, self.gate.stage) {
+        match (request, self.restrictions.stage) {
             (
                 TransferRequest::Count
                 | TransferRequest::Inspect { .. }
@@ -109,7 +109,7 @@ impl Admission {
                 | TransferRequest::Match(_),
                 _,
             ) => true,
-            (TransferRequest::Fence { version }, _) => self.gate.version >= *version,
+            (TransferRequest::Fence { version }, _) => self.restrictions.version >= *version,
             (TransferRequest::Read(read), Stage::Copying { to }) => {
                 to == read.to && read.pass != Pass::Final
             }

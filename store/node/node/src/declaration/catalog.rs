@@ -54,7 +54,7 @@ impl Keyspace {
             leader_region: self.leader_region.clone(),
             replication_factor: self.replicas,
             awaited_version,
-            gate: self.gate,
+            restrictions: self.restrictions,
         };
         (self.id, entry)
     }
@@ -68,14 +68,14 @@ impl Declarations {
     pub fn of_catalog(catalog: &Catalog) -> Result<Declarations, UnreadableCatalog> {
         let mut declared = Declarations { version: catalog.version, ..Declarations::default() };
         declared.last_id = declared.last_id.max(catalog.last_id);
-        for (id, CatalogEntry { declaration, state, splits, splitting, gate, .. }) in
+        for (id, CatalogEntry { declaration, state, splits, splitting, restrictions, .. }) in
             &catalog.keyspaces
         {
             let keyspace = Keyspace {
                 id: *id,
                 splits: *splits,
                 splitting: *splitting,
-                gate: *gate,
+                restrictions: *restrictions,
                 ..Keyspace::decode(declaration)?
             };
             match *state {
@@ -144,7 +144,9 @@ impl Declarations {
             ignored.extend((!is_valid).then(|| keyspace.name.clone()));
         }
         // The logs of a new cluster have no fences, and it has no jobs.
-        all.keyspaces.values_mut().for_each(|keyspace| keyspace.gate = Restrictions::default());
+        all.keyspaces
+            .values_mut()
+            .for_each(|keyspace| keyspace.restrictions = Restrictions::default());
         let keyspaces: BTreeMap<_, _> =
             all.iter().map(|keyspace| keyspace.entry(KeyspaceState::Serving, 0)).collect();
         (

@@ -291,7 +291,7 @@ impl Planner<'_> {
         let was = self.serving(&keyspace.name)?;
         let mut now = keyspace.replacing(was)?;
         if now.read_only && !was.read_only {
-            now.gate.version = self.next_version();
+            now.restrictions.version = self.next_version();
         }
         let mut is_stronger = was
             .differences(&now)
@@ -340,7 +340,7 @@ impl Planner<'_> {
         let newest = deleted.max_by_key(|hidden| self.awaited_version(hidden.keyspace.id));
         let keyspace =
             &newest.ok_or_else(|| ChangeRefusal::NotDeleted { name: name.to_owned() })?.keyspace;
-        if id.is_none() && keyspace.gate.stage.is_closed() {
+        if id.is_none() && keyspace.restrictions.stage.is_closed() {
             return Err(ChangeRefusal::OnlyReplaced { name: name.to_owned(), id: keyspace.id });
         }
         // They would share their subscribers.
@@ -353,10 +353,10 @@ impl Planner<'_> {
         self.check_free(keyspace)?;
         // A conversion has left it fenced.
         let keyspace = Keyspace {
-            gate: Restrictions {
+            restrictions: Restrictions {
                 stage: Stage::Open,
-                returns: keyspace.gate.returns.wrapping_add(1),
-                ..keyspace.gate
+                returns: keyspace.restrictions.returns.wrapping_add(1),
+                ..keyspace.restrictions
             },
             ..keyspace.clone()
         };

@@ -41,7 +41,7 @@ impl Keyspace {
             id: was.id,
             splits: was.splits,
             splitting: was.splitting,
-            gate: was.gate,
+            restrictions: was.restrictions,
             lost_databases: was.lost_databases,
             other_databases,
             ..self.clone()

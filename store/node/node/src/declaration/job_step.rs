@@ -113,9 +113,12 @@ impl Planner<'_> {
         self.declared.iter().find(|keyspace| keyspace.id == id).ok_or(ChangeRefusal::Overtaken)
     }
 
-    /// The entry of a listed keyspace, with another gate.
-    fn with_gate(&self, keyspace: &Keyspace, gate: Restrictions) -> Entry {
-        (keyspace.id, CatalogEntry { gate, ..self.list.catalog.keyspaces[&keyspace.id].clone() })
+    /// The entry of a listed keyspace, with other restrictions.
+    fn with_restrictions(&self, keyspace: &Keyspace, restrictions: Restrictions) -> Entry {
+        (
+            keyspace.id,
+            CatalogEntry { restrictions, ..self.list.catalog.keyspaces[&keyspace.id].clone() },
+        )
     }
 
     fn reserve(&self, keyspace: &Keyspace) -> Result<Vec<Entry>, ChangeRefusal> {
@@ -127,7 +130,10 @@ impl Planner<'_> {
     /// The entries of the keyspaces that lose a database to this one.
     fn restricted_holders(&self, keyspace: &Keyspace) -> Vec<Entry> {
         let restricted = |holder: &Keyspace| {
-            self.with_gate(holder, Restrictions { version: self.next_version(), ..holder.gate })
+            self.with_restrictions(
+                holder,
+                Restrictions { version: self.next_version(), ..holder.restrictions },
+            )
         };
         self.declared.holders_of(keyspace).map(restricted).collect()
     }
@@ -148,15 +154,16 @@ impl Planner<'_> {
         let added =
             replaced.map_or_else(|| self.added(wanted), |source| self.beside(source, wanted))?;
         let origin = replaced.map(Keyspace::lineage);
-        let gate = Restrictions {
+        let restrictions = Restrictions {
             stage: Stage::Loading,
             version: self.next_version(),
             is_loaded: true,
             origin,
             returns: 0,
         };
-        let mut entries =
-            vec![Keyspace { gate, ..added.while_hidden() }.entry(KeyspaceState::Creating, 0)];
+        let mut entries = vec![
+            Keyspace { restrictions, ..added.while_hidden() }.entry(KeyspaceState::Creating, 0),
+        ];
         if replaces.is_none() {
             entries.extend(self.restricted_holders(wanted));
         }
@@ -165,11 +172,14 @@ impl Planner<'_> {
 
     fn export(&self, from: GroupId, to: GroupId) -> Result<Entry, ChangeRefusal> {
         let source = self.with_id(from)?;
-        assert_eq!(source.gate.stage, Stage::Open, "a keyspace has at most one job");
+        assert_eq!(source.restrictions.stage, Stage::Open, "a keyspace has at most one job");
         if source.splitting.is_some() {
             return Err(ChangeRefusal::Splitting { name: source.name.clone() });
         }
-        Ok(self.with_gate(source, Restrictions { stage: Stage::Copying { to }, ..source.gate }))
+        Ok(self.with_restrictions(
+            source,
+            Restrictions { stage: Stage::Copying { to }, ..source.restrictions },
+        ))
     }
 
     /// `wanted` with a new id, although `source` has its name and its databases.
@@ -186,23 +196,30 @@ impl Planner<'_> {
 
     fn fence(&self, from: GroupId) -> Result<Entry, ChangeRefusal> {
         let source = self.with_id(from)?;
-        let Stage::Copying { to } = source.gate.stage else { return Err(ChangeRefusal::Overtaken) };
+        let Stage::Copying { to } = source.restrictions.stage else {
+            return Err(ChangeRefusal::Overtaken);
+        };
         let mut version = self.next_version();
-        bug!(FENCE_OF_OLD_VERSION, version = source.gate.version);
-        Ok(self.with_gate(
+        bug!(FENCE_OF_OLD_VERSION, version = source.restrictions.version);
+        Ok(self.with_restrictions(
             source,
-            Restrictions { stage: Stage::Fenced { to }, version, ..source.gate },
+            Restrictions { stage: Stage::Fenced { to }, version, ..source.restrictions },
         ))
     }
 
     fn source_of(&self, hidden: GroupId) -> Option<&Keyspace> {
-        self.declared.iter().find(|source| source.gate.stage.destination() == Some(hidden))
+        self.declared.iter().find(|source| source.restrictions.stage.destination() == Some(hidden))
     }
 
     fn reopened(&self, hidden: GroupId) -> Option<Entry> {
         let source = self.source_of(hidden)?;
         bug!(FENCE_NEVER_LIFTED, return None);
-        Some(self.with_gate(source, Restrictions { stage: Stage::Open, ..source.gate }))
+        Some(
+            self.with_restrictions(
+                source,
+                Restrictions { stage: Stage::Open, ..source.restrictions },
+            ),
+        )
     }
 
     fn published(&self, hidden: GroupId, wanted: &Keyspace) -> Result<Entry, ChangeRefusal> {
@@ -214,8 +231,8 @@ impl Planner<'_> {
             wanted.shard_set(),
             "a hidden keyspace has its shards from the start"
         );
-        let gate = Restrictions { stage: Stage::Open, ..reserved.gate };
-        Ok(Keyspace { id: hidden, gate, ..wanted.clone() }.entry(KeyspaceState::Serving, 0))
+        let restrictions = Restrictions { stage: Stage::Open, ..reserved.restrictions };
+        Ok(Keyspace { id: hidden, restrictions, ..wanted.clone() }.entry(KeyspaceState::Serving, 0))
     }
 
     fn replace(
@@ -225,7 +242,7 @@ impl Planner<'_> {
         until_s: u64,
     ) -> Result<Vec<Entry>, ChangeRefusal> {
         let source = self.source_of(hidden).ok_or(ChangeRefusal::Overtaken)?;
-        assert!(source.gate.stage.is_closed(), "only a fenced keyspace is replaced");
+        assert!(source.restrictions.stage.is_closed(), "only a fenced keyspace is replaced");
         let deleted = source.entry(KeyspaceState::Deleted { until_s }, self.next_version());
         Ok(vec![self.published(hidden, wanted)?, deleted])
     }

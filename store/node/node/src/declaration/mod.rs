@@ -184,7 +184,7 @@ pub struct Keyspace {
     pub splitting: Option<u8>,
     /// What jobs and fences demand of it. The catalog sets it.
     #[serde(skip)]
-    pub gate: Restrictions,
+    pub restrictions: Restrictions,
     /// With `other_databases`: a bit for each number that another keyspace has. The catalog sets
     /// it.
     #[serde(skip)]
@@ -242,7 +242,7 @@ impl Keyspace {
             shards: None,
             splits: ShardSet::default(),
             splitting: None,
-            gate: Restrictions::default(),
+            restrictions: Restrictions::default(),
             lost_databases: 0,
             split_bytes: None,
 
@@ -262,7 +262,7 @@ impl Keyspace {
     fn forget_history(&mut self) {
         self.splits = ShardSet::default();
         self.splitting = None;
-        self.gate = Restrictions::default();
+        self.restrictions = Restrictions::default();
         self.lost_databases = 0;
     }
 

@@ -27,7 +27,7 @@ impl Keyspace {
 
 impl Replica {
     /// Sets which requests the catalog allows. A new replica allows all.
-    pub fn follow_gate(&mut self, keyspace: &Keyspace) {
+    pub fn follow_restrictions(&mut self, keyspace: &Keyspace) {
         self.admission = keyspace.admission();
         let level = keyspace.level.name();
         self.data.set_terms(Terms {
@@ -38,7 +38,7 @@ impl Replica {
         // A job compares the keys that it has loaded.
         let limit = keyspace
             .eviction()
-            .filter(|limit| !(limit.policy.evicts() && keyspace.gate.stage.is_closed()));
+            .filter(|limit| !(limit.policy.evicts() && keyspace.restrictions.stage.is_closed()));
         let shards = u64::from(keyspace.shard_count());
         self.data.set_limit(
             limit.map(|limit| Eviction {
@@ -47,12 +47,12 @@ impl Replica {
             }),
         );
         self.data.declare_notifications(keyspace.notifications());
-        self.data.keep_export_to(keyspace.gate.stage.destination());
+        self.data.keep_export_to(keyspace.restrictions.stage.destination());
     }
 
     /// The keyspace has another declaration.
     pub(crate) fn declare(&mut self, now: Time, keyspace: &Keyspace, out: &mut Vec<Effect>) {
-        self.follow_gate(keyspace);
+        self.follow_restrictions(keyspace);
         self.protocol = keyspace.protocol(&self.protocol);
         self.core.reconfigure(self.protocol.clone());
         self.forwarding.set_quorum_reads(self.protocol.read_quorum > 1);

@@ -156,7 +156,7 @@ impl Replica {
         let messages = self.data.take_published();
         // The subscribers are those of the keyspace that serves. A load, or old data that expires,
         // is no news.
-        if !messages.is_empty() && !self.admission.gate.stage.is_closed() {
+        if !messages.is_empty() && !self.admission.restrictions.stage.is_closed() {
             out.push(Effect::PublishMessages { messages });
         }
     }

@@ -156,7 +156,7 @@ pub(crate) mod tests {
             leader_region: None,
             replication_factor,
             awaited_version: 0,
-            gate: crate::Restrictions::default(),
+            restrictions: crate::Restrictions::default(),
         };
         put(list, GroupId(id), entry)
     }

@@ -109,7 +109,7 @@ impl Routers {
             if declarations.iter().all(|serving| serving.id != routed.id) {
                 let is_fenced = declarations
                     .hosted()
-                    .any(|hidden| hidden.id == routed.id && hidden.gate.stage.is_closed());
+                    .any(|hidden| hidden.id == routed.id && hidden.restrictions.stage.is_closed());
                 let failure =
                     if is_fenced { RequestFailure::Fenced } else { RequestFailure::NoKeyspace };
                 routed.retired.get_or_insert(failure);

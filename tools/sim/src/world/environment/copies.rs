@@ -203,13 +203,14 @@ pub(crate) fn check_ended(list: &ClusterMetadata) -> Result<(), String> {
         }
     }
     for (id, entry) in &list.catalog.keyspaces {
-        let is_held = entry.state == KeyspaceState::Serving && entry.gate.stage != Stage::Open;
+        let is_held =
+            entry.state == KeyspaceState::Serving && entry.restrictions.stage != Stage::Open;
         if list.running_jobs().all(|(_, job)| job.hidden.is_none())
             && (is_held || entry.state == KeyspaceState::Creating)
         {
             return Err(format!(
                 "No job is running, but keyspace {id} is in the stage {:?}.",
-                entry.gate.stage
+                entry.restrictions.stage
             ));
         }
     }

@@ -34,8 +34,9 @@ impl World {
             let is_new = version > host.up().catalog.in_force();
             let may_stall = self.healed_at.is_none() && self.env.scenario.has_faults_and_copies();
             let mut entries = host.up().informed.catalog.keyspaces.values();
-            let is_fence = entries
-                .any(|entry| entry.state == KeyspaceState::Serving && entry.gate.stage.is_closed());
+            let is_fence = entries.any(|entry| {
+                entry.state == KeyspaceState::Serving && entry.restrictions.stage.is_closed()
+            });
             if is_new
                 && may_stall
                 && rng.chance(1, if is_fence { STALLED_AT_FENCE_ONE_OF } else { STALLED_ONE_OF })

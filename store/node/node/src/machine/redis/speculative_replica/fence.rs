@@ -39,13 +39,13 @@ impl Fence {
     }
 
     fn is_behind(&self) -> bool {
-        self.admission.gate.version < self.version
+        self.admission.restrictions.version < self.version
     }
 
     /// Whether no client sees the data. Then no key expires or is evicted, so that a job finds what
     /// it expects.
     pub fn is_closed(&self) -> bool {
-        self.admission.gate.stage.is_closed() || self.is_behind()
+        self.admission.restrictions.stage.is_closed() || self.is_behind()
     }
 
     #[inline]
@@ -61,7 +61,7 @@ impl Fence {
     pub fn allows_local(&self, read: &ShardRequest) -> bool {
         // A job logs a fence after its last value. Before that entry, this replica has only a part
         // of the keys.
-        let is_partial = self.admission.gate.is_loaded && self.version == 0;
+        let is_partial = self.admission.restrictions.is_loaded && self.version == 0;
         !is_partial && self.refusal(read).is_none()
     }
 
@@ -103,8 +103,9 @@ mod tests {
 
     #[test]
     fn a_replica_of_a_loaded_keyspace_serves_reads_only_after_the_last_fence() {
-        let gate = Restrictions { version: 4, is_loaded: true, ..Restrictions::default() };
-        let mut fence = Fence::new(&Keyspace { gate, ..Keyspace::plain("copy", Data::Redis) }, 0);
+        let restrictions = Restrictions { version: 4, is_loaded: true, ..Restrictions::default() };
+        let mut fence =
+            Fence::new(&Keyspace { restrictions, ..Keyspace::plain("copy", Data::Redis) }, 0);
         let read = ShardRequest::Commands(Vec::new());
         assert!(!fence.allows_local(&read));
         fence.raise(4);

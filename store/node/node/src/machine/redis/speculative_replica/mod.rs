@@ -196,7 +196,7 @@ impl SpeculativeReplica {
         }
 
         if self.fence.declare(keyspace) {
-            self.dataset.keep_export_to(keyspace.admission().gate.stage.destination());
+            self.dataset.keep_export_to(keyspace.admission().restrictions.stage.destination());
             // Blocking commands may have to continue in another keyspace.
             self.queue.put_first(self.participant.take_waiting());
             self.queue.put_first(self.waiters.take_all());
