@@ -150,9 +150,9 @@ impl ProtocolLog {
             }
             (Direction::Received, Body::SnapshotProgress { index: LogIndex(0), .. }) => {
                 // A member with damaged tables can send this request, too.
-                if self.snapshot_requests.get(&key) != Some(&(term, TABLES_DAMAGED)) {
-                    self.snapshot_requests.insert(key, (term, NO_DATA));
-                }
+                let is_damaged = self.snapshot_requests.get(&key) == Some(&(term, TABLES_DAMAGED));
+                let cause = if is_damaged { TABLES_DAMAGED } else { NO_DATA };
+                self.snapshot_requests.insert(key, (term, cause));
             }
             (Direction::Received, Body::SnapshotProgress { .. }) => {
                 self.snapshot_requests.remove(&key);
