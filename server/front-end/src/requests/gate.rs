@@ -49,7 +49,8 @@ use tokio::sync::OnceCell;
 #[derive(Clone)]
 pub struct Arrival {
     server: Arc<Server>,
-    principal: Arc<OnceCell<Principal>>,
+    /// A refusal is kept, too. A request passes several checks, but must count only once.
+    login: Arc<OnceCell<Result<Principal, CallError>>>,
     /// The keyspace of a service, once the client is admitted to it.
     keyspace: Arc<OnceLock<Keyspace>>,
 }
@@ -99,7 +100,7 @@ fn login_refusal(error: &CallError) -> Page {
 impl Arrival {
     #[must_use]
     pub fn new(server: Arc<Server>) -> Arrival {
-        Arrival { server, principal: Arc::default(), keyspace: Arc::default() }
+        Arrival { server, login: Arc::default(), keyspace: Arc::default() }
     }
 
     /// # Panics
@@ -123,8 +124,8 @@ impl Arrival {
         let authenticate = || {
             credentials::authenticate(&server, users.auth(), &request.headers, &request.extensions)
         };
-        let principal = self.principal.get_or_try_init(authenticate).await;
-        let principal = principal.map_err(|error| login_refusal(&error))?.clone();
+        let login = self.login.get_or_init(authenticate).await;
+        let principal = login.as_ref().map_err(login_refusal)?.clone();
 
         let caller = Caller { server, principal };
         if right == Right::Root {
@@ -137,6 +138,11 @@ impl Arrival {
             }
         }
         caller.check(right).map(|()| caller)
+    }
+
+    /// `None` unless its credentials were checked.
+    fn principal(&self) -> Option<&Principal> {
+        self.login.get()?.as_ref().ok()
     }
 
     pub(crate) fn enter(&self, keyspace: &Keyspace) {
@@ -184,7 +190,7 @@ impl Arrival {
         }
 
         let has_wrong_password =
-            matches!(self.principal.get(), Some(Principal { proof: Proof::WrongPassword(_), .. }));
+            matches!(self.principal(), Some(Principal { proof: Proof::WrongPassword(_), .. }));
         let (cause, audit_text) = if has_wrong_password {
             (Cause::LoginFailed, format!("{status}: the user name or the password is wrong"))
         } else {
@@ -204,7 +210,7 @@ impl Arrival {
             handle: &self.server.handle,
             command: head.command.unwrap_or_default(),
             keyspace: keyspace.filter(|_| head.command.is_some()),
-            principal: Some(self.principal.get().unwrap_or(&anonymous)),
+            principal: Some(self.principal().unwrap_or(&anonymous)),
             address: &self.server.client_address,
             action: head.method.as_str(),
             keyspace_name: head.keyspace_name.as_ref().map(HeaderValue::as_bytes),
@@ -215,7 +221,7 @@ impl Arrival {
     #[cold]
     fn record_slow(&self, head: &RequestHead, took: Duration) {
         let (Some(command), Some(principal), Some(keyspace)) =
-            (head.command, self.principal.get(), self.keyspace.get())
+            (head.command, self.principal(), self.keyspace.get())
         else {
             return;
         };
