@@ -403,10 +403,10 @@ const STAGED: [Bug; 5] = [
 ];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do
 /// not authenticate. Four by `quorate-crdt`, because simulated runs are too short to read many
-/// rows. The next one by `quorate-redis-data`, five by `quorate-node`, two by `quorate-consensus`,
+/// rows. The next one by `quorate-redis-data`, seven by `quorate-node`, two by `quorate-consensus`,
 /// two by `quorate-control`, then by `quorate-leaderless`, and from `LateResponseSaved` on by the
 /// services.
-const ELSEWHERE: [Bug; 34] = [
+const ELSEWHERE: [Bug; 36] = [
     bugs::NESTED_TXN_UNCHECKED,
     bugs::OLD_PERMISSIONS_ACCEPTED,
     bugs::LATE_WRITE_UNREAD,
@@ -419,6 +419,8 @@ const ELSEWHERE: [Bug; 34] = [
     bugs::REPEATED_AFTER_RESTART,
     bugs::DELETED_WRITE_ACKNOWLEDGED,
     bugs::WALL_CLOCK_OF_SENDER,
+    bugs::LATE_ENTRY_SETS_TIME,
+    bugs::LEADERS_SHARE_TIME,
     bugs::FORMER_MEMBER_PROMOTED,
     bugs::VOTE_BEFORE_MEMBERSHIP,
     bugs::LOST_WRITES_DELETED,

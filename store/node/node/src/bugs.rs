@@ -50,6 +50,8 @@ quorate_types::bugs! {
     ROWS_AHEAD_OF_LOG, "rows-ahead-of-log", "Redis data is written to the tables with effects that may be in no log.";
     TIME_OF_EARLIER_LEADER, "time-of-earlier-leader", "After a restart, keys of a later leader expire by the time that was stored under an earlier one.";
     WALL_CLOCK_OF_SENDER, "wall-clock-of-sender", "After a restart, a node compares its wall clock with the one in a snapshot of another node.";
+    LATE_ENTRY_SETS_TIME, "late-entry-sets-time", "A follower counts from when it applies an entry, so keys do not age during an outage that delays one.";
+    LEADERS_SHARE_TIME, "leaders-share-time", "A follower takes the entries of a new leader for late ones, although that leader's time is behind.";
     // Cross-shard transactions.
     LOCKS_IGNORED, "locks-ignored", "A command uses a key that a cross-shard transaction has locked.";
     UNCOMMITTED_KEY_READ, "uncommitted-key-read", "A leader serves a read of a key that an uncommitted entry has changed.";

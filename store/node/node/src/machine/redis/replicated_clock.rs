@@ -10,6 +10,10 @@
 //!
 //! **Invariant:** this time never goes back, and is never faster than the leader's monotonic clock.
 //!
+//! A follower counts on from the entries, so that it knows the time when it is elected. But an
+//! entry that was in flight during an outage is applied long after its time. So an entry that is
+//! late, compared with an earlier one of the same leader, does not set the time back.
+//!
 //! While all nodes are down, no entry advances the time. So a node stores its wall clock when it
 //! stops. After a restart, it adds the time on its wall clock since then. It does so until it
 //! applies an entry of a leader that has been elected since the restart, because this leader knows
@@ -40,6 +44,13 @@ pub fn shown_ahead_ms(ahead_ms: i64) -> i64 {
 /// The time since a stop is not exact, because a node reads its wall clock a little before it
 /// stores it. So this is subtracted: a key may exist a little longer, but never shorter.
 const INEXACT_MS: i64 = 100;
+
+/// Two monotonic clocks drift apart by at most one part in this many. A time daemon that corrects a
+/// wall clock gradually also changes the speed of the monotonic one: chrony by up to a twelfth.
+const DRIFT_PARTS: i64 = 10;
+/// If a leader's entries seem late for longer than this, by their own times, the clock of this node
+/// may have jumped. It is no outage, because a leader without a majority resigns much sooner.
+const LATE_ENTRIES_MAX: Duration = Duration::from_secs(60);
 
 /// The stored time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -151,8 +162,31 @@ impl ReplicatedClock {
         if is_other_leader || self.first_term.is_some_and(|first| term >= first) {
             self.stopped = None;
         }
-        self.anchor = (at, Some(now));
-        self.term = term;
+
+        let mut is_late = self.is_late(now, at, term);
+        bug!(LATE_ENTRY_SETS_TIME, is_late = false);
+        if !is_late {
+            self.anchor = (at, Some(now));
+            self.term = term;
+        }
+        assert!(self.counted(now) >= at, "the time is never before that of the last entry");
+    }
+
+    /// Whether an entry with this time took longer to be applied than that of the anchor. In doubt
+    /// it did not: a key may exist longer, but never shorter.
+    fn is_late(&self, now: Time, at: UnixMs, term: Term) -> bool {
+        // The time of another leader can be behind by any amount, and its keys expire by that time.
+        // Term 0 has no leader: its time is from a wall clock.
+        let mut is_same_leader = term == self.term && term != Term(0);
+        bug!(LEADERS_SHARE_TIME, is_same_leader = true);
+        // The times of a leader only grow. An anchor that is later was a stored estimate.
+        let since_anchor_ms = at.0.saturating_sub(self.anchor.0.0);
+        let is_recent = u64::try_from(since_anchor_ms)
+            .is_ok_and(|since_ms| Duration::from_millis(since_ms) <= LATE_ENTRIES_MAX);
+
+        // Drift must not count as a delay, or a fast follower would get further and further ahead.
+        let delay_ms = self.counted(now).0.saturating_sub(at.0);
+        is_same_leader && is_recent && delay_ms > since_anchor_ms / DRIFT_PARTS
     }
 
     /// This node is the leader and has applied all earlier entries. From now on, only its monotonic
@@ -168,10 +202,15 @@ impl ReplicatedClock {
 
     /// The time that a command is executed with now.
     pub fn now(&self, now: Time) -> UnixMs {
+        let at = self.counted(now);
+        self.since_stop(now).map_or(at, |expected| at.max(expected))
+    }
+
+    /// The time of the anchor, plus what has passed on the monotonic clock since.
+    fn counted(&self, now: Time) -> UnixMs {
         let (at, since) = self.anchor;
         let passed = i64::try_from(now.since(since.unwrap_or(now)).as_millis()).unwrap_or(i64::MAX);
-        let at = UnixMs(at.0.saturating_add(passed));
-        self.since_stop(now).map_or(at, |expected| at.max(expected))
+        UnixMs(at.0.saturating_add(passed))
     }
 
     /// How far the wall clock is ahead of [`ReplicatedClock::now`].
@@ -311,6 +350,71 @@ mod tests {
             assert_eq!(time(me, term), 1_200, "{bug:?}");
             assert_eq!(bug.inject_into(|| time(me, term)).unwrap(), 60_900, "{bug:?}");
         }
+    }
+
+    /// The time with which a follower leads right after these entries. Each has the follower's time
+    /// when it is applied, its own time, and its term.
+    fn leads_after(entries: &[(u64, i64, u64)]) -> i64 {
+        let mut clock = ReplicatedClock::new(ME, Moment::NONE);
+        let mut now = at(0);
+        for (applied_ms, entry_ms, term) in entries {
+            now = at(*applied_ms);
+            clock.follow(now, UnixMs(*entry_ms), Term(*term));
+        }
+        clock.lead(now, Term(9));
+        clock.now(now).0
+    }
+
+    #[test]
+    fn entries_that_an_outage_has_delayed_do_not_set_the_time_back() {
+        for entries in [
+            &[(1_000, 1_000, 1), (16_500, 1_500, 1)][..],
+            &[(1_000, 1_000, 1), (3_600_000, 6_000, 1), (3_600_001, 6_600, 1)],
+            // There are two outages.
+            &[(1_000, 1_000, 1), (20_000, 1_000, 1), (40_000, 2_000, 1)],
+            // The first entry was late itself.
+            &[(9_000, 1_000, 1), (9_500, 9_500, 1), (30_000, 9_600, 1)],
+            // Each leader has its own time.
+            &[(1_000, 4_000, 1), (2_000, 2_000, 2), (30_000, 2_100, 2)],
+        ] {
+            let (applied_ms, entry_ms, _) = entries[entries.len() - 1];
+            assert_eq!(leads_after(entries), applied_ms.cast_signed(), "{entries:?}");
+            let found = bugs::LATE_ENTRY_SETS_TIME.inject_into(|| leads_after(entries));
+            assert_eq!(found.unwrap(), entry_ms, "{entries:?}");
+        }
+    }
+
+    /// Otherwise, its keys would expire early.
+    #[test]
+    fn a_leader_whose_time_is_behind_sets_the_time_back() {
+        for entries in
+            [[(1_000, 1_000, 1), (9_000, 1_100, 2)], [(1_000, 1_000, 0), (9_000, 1_100, 0)]]
+        {
+            assert_eq!(leads_after(&entries), 1_100, "{entries:?}");
+            let found = bugs::LEADERS_SHARE_TIME.inject_into(|| leads_after(&entries));
+            assert_eq!(found.unwrap(), 9_000, "{entries:?}");
+        }
+    }
+
+    #[test]
+    fn a_follower_with_a_fast_clock_does_not_get_ahead() {
+        for count in 1..=20_u64 {
+            let entries =
+                (1..=count).map(|number| (number * 5_500, number.cast_signed() * 5_000, 1));
+            assert_eq!(leads_after(&entries.collect::<Vec<_>>()), count.cast_signed() * 5_000);
+        }
+    }
+
+    #[test]
+    fn a_jump_of_the_followers_clock_is_forgotten() {
+        let after_jump = |entry_ms: i64| (3_600_000 + entry_ms.cast_unsigned(), entry_ms, 1);
+        let mut entries = vec![(1_000, 1_000, 1), after_jump(2_000), after_jump(61_000)];
+        assert_eq!(leads_after(&entries), 3_661_000, "so far, it looks like an outage");
+        entries.push(after_jump(61_001));
+        assert_eq!(leads_after(&entries), 61_001);
+
+        // A snapshot has the time of a node whose clock had jumped.
+        assert_eq!(leads_after(&[(1_000, 3_601_000, 1), (2_000, 2_000, 1)]), 2_000);
     }
 
     #[test]

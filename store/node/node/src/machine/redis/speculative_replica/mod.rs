@@ -761,23 +761,29 @@ mod tests {
             replica.on_role(term, true, &mut Vec::new());
         }
         replica.work(now, &mut Vec::new());
-        let old = entry::encode(
+        apply(&mut replica, now, 1, UnixMs(STOPPED + 20));
+        replica
+    }
+
+    /// Applies an entry of term 1 that has only a time.
+    fn apply(replica: &mut SpeculativeReplica, now: Time, number: u64, at: UnixMs) {
+        let command = entry::encode(
             EntryKind::Plain,
-            UnixMs(STOPPED + 20),
-            EntrySequence { epoch: 1, number: 1 },
+            at,
+            EntrySequence { epoch: 1, number },
             &entry::EntryStamp::default(),
             &quorate_redis_data::EncodedEffects::default(),
             &[],
         );
-        replica.on_entry(now, LogIndex(1), Term(1), old, &mut Vec::new()).unwrap();
+        let kind = replica.on_entry(now, LogIndex(number), Term(1), command, &mut Vec::new());
+        assert!(kind.unwrap().is_some(), "the entry is not void");
         replica.work(now, &mut Vec::new());
-        replica
     }
 
     /// The time that commands are executed with after the first entry of the term, in ms since the
     /// stop.
     fn evaluates_at(replica: &mut SpeculativeReplica, now: Time, term: Term) -> i64 {
-        replica.on_other(LogIndex(2), term, &mut Vec::new());
+        replica.on_other(LogIndex(replica.applied().0.0 + 1), term, &mut Vec::new());
         replica.work(now, &mut Vec::new());
         assert_eq!(replica.leadership.evaluating(), Some(term));
         assert_eq!(
@@ -821,6 +827,19 @@ mod tests {
     fn keys_age_while_all_nodes_are_down() {
         let now = Time::from_millis(7);
         let mut replica = restarted(now, Some(Term(2)));
+        assert_passed(evaluates_at(&mut replica, now, Term(2)), 1);
+    }
+
+    #[test]
+    fn keys_age_during_an_outage_with_a_write_in_flight() {
+        let mut replica = SpeculativeReplica::of(&MemoryTables::default());
+        replica.set_unix_time(Time::from_millis(7), UnixMs(STOPPED));
+        apply(&mut replica, Time::from_millis(7), 1, UnixMs(STOPPED));
+
+        // The next entry is committed only when this node is elected, an hour later.
+        let now = Time::from_millis(7 + HOUR_MS);
+        replica.on_role(Term(2), true, &mut Vec::new());
+        apply(&mut replica, now, 2, UnixMs(STOPPED + 500));
         assert_passed(evaluates_at(&mut replica, now, Term(2)), 1);
     }
 
