@@ -167,7 +167,15 @@ fn of_members(change: &MemberCommand) -> Vec<String> {
 
 /// The kind of a Redis data command, if it is recorded in a keyspace with this setting. A script
 /// counts as a delete, because nobody knows what it will do.
+#[inline]
 pub(crate) fn of_command(
+    command: &quorate_redis_data::Command,
+    setting: Option<Audit>,
+) -> Option<AuditKind> {
+    if command.only_reads() { None } else { of_redis_write(command, setting) }
+}
+
+fn of_redis_write(
     command: &quorate_redis_data::Command,
     setting: Option<Audit>,
 ) -> Option<AuditKind> {
@@ -176,7 +184,6 @@ pub(crate) fn of_command(
         command.arguments().get(1).is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()))
     };
     match (spec.name, setting) {
-        _ if command.only_reads() => None,
         ("flushall" | "flushdb" | "function", _) => Some(AuditKind::Keyspace),
         ("script", _) => is("flush").then_some(AuditKind::Keyspace),
         (_, Some(Audit::Writes)) => Some(AuditKind::Write),

@@ -69,7 +69,12 @@ impl Access {
 
     #[inline]
     pub fn is_enabled(&self) -> bool {
-        if self.is_outdated() { self.users.borrow().is_enabled() } else { self.auth.is_enabled() }
+        if self.is_outdated() { self.is_enabled_now() } else { self.auth.is_enabled() }
+    }
+
+    #[cold]
+    fn is_enabled_now(&self) -> bool {
+        self.users.borrow().is_enabled()
     }
 
     /// The name of the user, if access control is enabled and the login is still valid.
@@ -147,9 +152,10 @@ impl Access {
     /// The reason, if not.
     #[inline]
     pub fn permit(&self, databases: &Databases, command: &Command) -> Result<(), CommandFailure> {
-        if !self.is_enabled() {
-            return Ok(());
-        }
+        if self.is_enabled() { self.permit_user(databases, command) } else { Ok(()) }
+    }
+
+    fn permit_user(&self, databases: &Databases, command: &Command) -> Result<(), CommandFailure> {
         databases.get(command.database()).ok_or(RequestFailure::NoKeyspace)?;
         self.rights(databases, databases.index(command.database())).permit(command).map_err(
             |denial| match denial {

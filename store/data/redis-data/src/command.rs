@@ -276,6 +276,7 @@ impl Command {
     /// Like [`Spec::only_reads`], but also true for the subcommands that only show scripts and
     /// functions.
     #[must_use]
+    #[inline]
     pub fn only_reads(&self) -> bool {
         let shows = || {
             ["dump", "exists", "list", "show", "stats"]

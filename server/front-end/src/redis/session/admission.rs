@@ -113,7 +113,10 @@ impl RedisSession {
     ) -> Result<(), CommandFailure> {
         let keyspace =
             self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
-        keyspace.admit(&mut self.permits, requests).map_err(CommandFailure::OverQuota)
+        let declared = &self.databases.declared[keyspace_index];
+        keyspace
+            .admit_as_declared(declared, &mut self.permits, requests)
+            .map_err(CommandFailure::OverQuota)
     }
 
     /// Delays a refusal by a quota, so that repeating it at once cannot keep the node busy.

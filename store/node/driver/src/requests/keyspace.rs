@@ -66,6 +66,7 @@ impl Keyspace {
 
     /// The id in the catalog. No other keyspace ever has it.
     #[must_use]
+    #[inline]
     pub fn id(&self) -> GroupId {
         self.first_shard().group.id
     }

@@ -73,11 +73,21 @@ impl Keyspace {
         connection: &mut ConnectionPermits,
         requests: usize,
     ) -> Result<(), OverQuota> {
-        let keyspace = self.id();
-        let usage = self.usage();
-        let declared = self.first_shard().group.declaration.load();
+        self.admit_as_declared(&self.first_shard().group.declaration.load(), connection, requests)
+    }
 
-        if !connection.contains(keyspace) {
+    /// Like [`Keyspace::admit`], for a caller that has the current declaration of this keyspace.
+    ///
+    /// # Errors
+    /// As [`Keyspace::admit`].
+    #[inline]
+    pub fn admit_as_declared(
+        &self,
+        declared: &quorate_node::declaration::Keyspace,
+        connection: &mut ConnectionPermits,
+        requests: usize,
+    ) -> Result<(), OverQuota> {
+        if !connection.contains(self.id()) {
             self.admit_connection(connection)?;
         }
 
@@ -85,7 +95,7 @@ impl Keyspace {
         else {
             return Ok(());
         };
-        usage.add_requests(self.node.clock.now(), rate, requests)
+        self.usage().add_requests(self.node.clock.now(), rate, requests)
     }
 
     /// Counts a connection that has no permit for this keyspace.
