@@ -226,7 +226,8 @@ pub struct MemberStatus {
     pub is_dead: bool,
     /// Its disk is lost, and a new member has taken its place.
     pub is_replaced: bool,
-    /// It is replaced, and stays a member because it may have had the only copy of a write.
+    /// It is replaced, and stays a member because it may have had the only copy of a write. Only
+    /// the leader of the default keyspace knows it.
     pub needs_removal: bool,
     /// Only the leader of the default keyspace knows it.
     pub repair_withheld: Option<RepairWithheld>,

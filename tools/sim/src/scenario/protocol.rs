@@ -75,6 +75,7 @@ impl FaultKind {
                 | FaultKind::FullDisk { .. }
                 | FaultKind::OldCopy { .. }
                 | FaultKind::CopyDisk { .. }
+                | FaultKind::Unmount { .. }
                 | FaultKind::FailTables { .. }
                 | FaultKind::Transfer { .. }
         )
