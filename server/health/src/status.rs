@@ -140,6 +140,8 @@ quorate_types::named! {
         Start = "start",
         /// A start after a run that did not shut down cleanly.
         Crash = "crash",
+        /// A node has lost its data, and has got a new member id.
+        Rejoin = "rejoin",
         Election = "election",
         /// A finding above a note has begun.
         Problem = "problem",

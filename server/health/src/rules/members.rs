@@ -2,9 +2,11 @@
 
 use super::{critical_if, names, or_replace};
 use crate::cluster::{Cluster, Member, Unreached, alone_ms};
+use crate::events::EVENTS_KEPT_S;
 use crate::finding::{Finding, Kind, Severity};
 use crate::health::NodeState;
 use crate::keyspace::{Keyspace, Shard};
+use crate::status::EventKind;
 use crate::text::{list, time};
 use crate::tolerance::tolerance;
 
@@ -43,7 +45,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
                 (!cluster.is_forming()).then(|| never_started(cluster, keyspaces, name, member))
             }
         };
-        out.extend(finding);
+        out.extend(finding.into_iter().chain(rebuilt(cluster, name)));
     }
 
     let is_known = |endpoint: &&Unreached| {
@@ -372,6 +374,27 @@ fn redis_port(cluster: &Cluster<'_>, name: &str, member: &Member<'_>) -> Option<
             format!("on {name}: compare with this address, then check the firewall"),
         ),
     )
+}
+
+/// The cluster heals this by itself. But the node may now write to the wrong disk.
+fn rebuilt(cluster: &Cluster<'_>, name: &str) -> Option<Finding> {
+    let events = cluster.statuses.iter().flat_map(|(_, status)| &status.events);
+    let rejoins = events.filter(|event| event.kind == EventKind::Rejoin && event.topic == name);
+    let unix_s = rejoins.map(|event| event.unix_s).max()?;
+    if unix_s.saturating_add(EVENTS_KEPT_S) < cluster.unix_s {
+        return None;
+    }
+
+    let problem = format!("{name} has lost its data within the last day, and has rejoined.");
+    let finding = Finding::new(Kind::NodeRebuilt, Severity::Note, problem)
+        .node(name)
+        .since(unix_s)
+        .impact("If its volume was not mounted, it now fills another disk.")
+        .fix(
+            "findmnt --target /var/lib/quorate",
+            format!("on {name}: shows the disk that it uses"),
+        );
+    Some(finding)
 }
 
 fn replaced(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Finding {

@@ -161,6 +161,7 @@ const CASES: &[Case] = &[
         |world| world.node(2).scrub.missing_writes = vec!["players".to_owned()],
         "warning replica-damaged n2 players",
     ),
+    (rejoin, "note node-rebuilt n3"),
     (replace, "warning member-replaced n3"),
     (|world| replace_and_copy(world, false), "note member-replaced n3"),
     (|world| replace_and_copy(world, true), "warning member-replaced n3"),
@@ -424,6 +425,16 @@ fn find_damage(world: &mut World, days_ago: &[u64]) {
         description: "a checksum is wrong".to_owned(),
     };
     world.node(2).scrub.damage = days_ago.iter().map(found).collect();
+}
+
+fn rejoin(world: &mut World) {
+    world.node(1).events.push(crate::status::Event {
+        unix_s: NOW_S - 60,
+        kind: crate::status::EventKind::Rejoin,
+        topic: "n3".to_owned(),
+        text: String::new(),
+        keyspaces: Vec::new(),
+    });
 }
 
 fn replace(world: &mut World) {
