@@ -1,6 +1,6 @@
 //! Members that do not take part.
 
-use super::{critical_if, names, or_replace};
+use super::{critical_if, names, or_replace, warning_if};
 use crate::cluster::{Cluster, Member, Unreached, alone_ms};
 use crate::events::EVENTS_KEPT_S;
 use crate::finding::{Finding, Kind, Severity};
@@ -45,7 +45,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
                 (!cluster.is_forming()).then(|| never_started(cluster, keyspaces, name, member))
             }
         };
-        out.extend(finding.into_iter().chain(rebuilt(cluster, name)));
+        out.extend(finding.into_iter().chain(rebuilt(cluster, keyspaces, name)));
     }
 
     let is_known = |endpoint: &&Unreached| {
@@ -377,7 +377,7 @@ fn redis_port(cluster: &Cluster<'_>, name: &str, member: &Member<'_>) -> Option<
 }
 
 /// The cluster heals this by itself. But the node may now write to the wrong disk.
-fn rebuilt(cluster: &Cluster<'_>, name: &str) -> Option<Finding> {
+fn rebuilt(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Option<Finding> {
     let events = cluster.statuses.iter().flat_map(|(_, status)| &status.events);
     let rejoins = events.filter(|event| event.kind == EventKind::Rejoin && event.topic == name);
     let unix_s = rejoins.map(|event| event.unix_s).max()?;
@@ -385,11 +385,23 @@ fn rebuilt(cluster: &Cluster<'_>, name: &str) -> Option<Finding> {
         return None;
     }
 
+    let is_copying = |shard: &Shard<'_>| {
+        shard.newest.moving_to.iter().any(|new| new == name) && !shard.has_voter(name)
+    };
+    let copying = names(keyspaces, |keyspace| {
+        keyspace.shards.iter().any(|shard| is_copying(shard) && shard.spare(|_| true) == Some(0))
+    });
+    let mut impact = "If its volume was not mounted, it now fills another disk.".to_owned();
+    if !copying.is_empty() {
+        impact += &format!(" Until it has copied {}, do not stop another node.", list(&copying));
+    }
+
     let problem = format!("{name} has lost its data within the last day, and has rejoined.");
-    let finding = Finding::new(Kind::NodeRebuilt, Severity::Note, problem)
+    let finding = Finding::new(Kind::NodeRebuilt, warning_if(!copying.is_empty()), problem)
         .node(name)
         .since(unix_s)
-        .impact("If its volume was not mounted, it now fills another disk.")
+        .affecting(copying)
+        .impact(impact)
         .fix(
             "findmnt --target /var/lib/quorate",
             format!("on {name}: shows the disk that it uses"),

@@ -162,6 +162,7 @@ const CASES: &[Case] = &[
         "warning replica-damaged n2 players",
     ),
     (rejoin, "note node-rebuilt n3"),
+    (rejoin_and_copy, "warning node-rebuilt n3"),
     (replace, "warning member-replaced n3"),
     (|world| replace_and_copy(world, false), "note member-replaced n3"),
     (|world| replace_and_copy(world, true), "warning member-replaced n3"),
@@ -435,6 +436,14 @@ fn rejoin(world: &mut World) {
         text: String::new(),
         keyspaces: Vec::new(),
     });
+}
+
+fn rejoin_and_copy(world: &mut World) {
+    rejoin(world);
+    for shard in world.shards(0, 0) {
+        shard.moving_to.clone_from(&shard.voters);
+        shard.learners = shard.voters.split_off(2);
+    }
 }
 
 fn replace(world: &mut World) {
