@@ -4,7 +4,6 @@ mod findings;
 mod readers;
 mod readiness;
 mod refusals;
-mod stopping;
 mod tolerance;
 mod tracker;
 

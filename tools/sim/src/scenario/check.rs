@@ -440,7 +440,6 @@ impl FaultKind {
             | FaultKind::Wipe { target, .. }
             | FaultKind::OldCopy { target }
             | FaultKind::CopyDisk { target, .. }
-            | FaultKind::Unmount { target }
             | FaultKind::FailTables { target }
             | FaultKind::ClockJump { target, .. }
             | FaultKind::ClockDrift { target, .. }

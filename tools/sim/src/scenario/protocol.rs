@@ -75,7 +75,6 @@ impl FaultKind {
                 | FaultKind::FullDisk { .. }
                 | FaultKind::OldCopy { .. }
                 | FaultKind::CopyDisk { .. }
-                | FaultKind::Unmount { .. }
                 | FaultKind::FailTables { .. }
                 | FaultKind::Transfer { .. }
         )

@@ -378,8 +378,6 @@ pub struct NodeShared {
     pub metadata: watch::Sender<Option<Arc<ClusterMetadata>>>,
     /// As [`Controller::withheld`](quorate_control::Controller::withheld).
     pub withheld: Mutex<BTreeMap<NodeId, Withheld>>,
-    /// As [`Controller::needs`](quorate_control::Controller::needs).
-    pub needs: Mutex<BTreeMap<NodeId, quorate_control::Need>>,
     /// `None` without a continuous backup.
     pub backup: Mutex<Option<BackupProgress>>,
 }
@@ -426,7 +424,6 @@ impl NodeShared {
             backup: Mutex::default(),
             metadata: watch::Sender::default(),
             withheld: Mutex::default(),
-            needs: Mutex::default(),
             monitor,
         }
     }
