@@ -349,10 +349,12 @@ async fn split(
         }));
     };
 
-    if server.handle.disk_is_low() {
-        let text =
-            "a disk of the cluster is almost full, so nothing was split: free space, and try again";
-        return Err(json_error(ErrorCode::OutOfSpace, text));
+    if let Some(full) = server.handle.full_member() {
+        let full = server.handle.metadata().name_of(full);
+        let text = format!(
+            "the disk of {full} is almost full, so nothing was split: free space, and try again"
+        );
+        return Err(json_error(ErrorCode::OutOfSpace, &text));
     }
     if let Some(limit) = keyspace.eviction().filter(|_| keyspace.may_split()) {
         let needed = split_needs_bytes(server, keyspace, parent).await;

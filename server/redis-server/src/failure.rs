@@ -24,7 +24,7 @@ pub enum CommandFailure {
     StalenessUnknown,
     /// This node may lack what the session has seen on another one. Nothing was done.
     BehindSession,
-    /// The disk of this node is almost full, and the command may add data. Nothing was done.
+    /// The disk of a replica is almost full, and the command may add data. Nothing was done.
     DiskAlmostFull,
     OverQuota(OverQuota),
     /// The requests of this user need more than its share of the memory. Nothing was done.
@@ -108,7 +108,7 @@ impl fmt::Display for CommandFailure {
             }
 
             CommandFailure::DiskAlmostFull => {
-                return unable(f, &"its disk is almost full, and the command may add data");
+                "MISCONF the disk of a replica is almost full, and the command may add data, so nothing was done"
             }
             CommandFailure::CommandNotPermitted { command } => {
                 return write!(f, "NOPERM this user has no permissions to run the '{command}' command");

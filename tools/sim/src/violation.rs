@@ -76,6 +76,9 @@ quorate_types::named! {
         /// If the only fault is a broken link between two nodes, no request waits or fails 3 s
         /// later.
         BrokenLink = "all clients are served again within 3 s after one link breaks",
+        /// If the only faults are low disks, and perhaps one node that is down, each shard decides
+        /// by the room of its own replicas.
+        Room = "a full node stops only the growth of shards that need it",
         /// A leader keeps the entries after a snapshot that it sends, unless its log has reached
         /// its limit.
         CatchUp = "one snapshot is enough for a member to catch up",

@@ -33,6 +33,7 @@ struct Hunt {
     leaderless: bool,
     sharded: bool,
     broken_link: bool,
+    low_disks: bool,
     feature: Option<Feature>,
     stale_reads: bool,
     catalog: bool,
@@ -51,6 +52,7 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
         leaderless: false,
         sharded: false,
         broken_link: false,
+        low_disks: false,
         feature: None,
         stale_reads: false,
         catalog: false,
@@ -119,6 +121,10 @@ const fn with_stale_reads(bug: Bug, seeds: u64) -> Hunt {
 
 const fn with_broken_link(bug: Bug, seeds: u64) -> Hunt {
     Hunt { broken_link: true, ..anywhere(bug, seeds) }
+}
+
+const fn with_low_disks(bug: Bug, seeds: u64) -> Hunt {
+    Hunt { low_disks: true, ..anywhere(bug, seeds) }
 }
 
 /// Searches while an operator changes the Redis keyspace.
@@ -360,6 +366,8 @@ const HUNTS: &[Hunt] = &[
     with_backup(bugs::BACKUP_TIME_OF_UPLOAD, 200),
     with_broken_link(bugs::ONE_WAY_LINK_TRUSTED, 50),
     with_broken_link(bugs::LOST_REQUESTS_FORGOTTEN, 50),
+    with_low_disks(bugs::ANY_FULL_NODE_COUNTS, 200),
+    with_low_disks(bugs::FULL_REPLICA_IGNORED, 50),
     with_changes(bugs::CATALOG_UNSYNCED, 400),
     Hunt { new_members: 2, nodes: Some(3), ..with_changes(bugs::OLD_CATALOG_FOLLOWED, 200) },
     with_changes(bugs::LATE_CATALOG_CHANGE, 400),
@@ -489,6 +497,7 @@ fn options(hunt: &Hunt) -> DrawOptions {
         detours: Some(false),
         broken_link: Some(hunt.broken_link),
         stale_reads: hunt.stale_reads,
+        low_disks: hunt.low_disks,
         catalog: Some(hunt.catalog),
         ..DrawOptions::with(hunt.feature)
     };

@@ -10,6 +10,7 @@ mod healing;
 mod injected_bugs;
 mod jobs;
 mod links;
+mod low_disks;
 mod members;
 mod oracle;
 mod page;

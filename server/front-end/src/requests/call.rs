@@ -629,14 +629,14 @@ impl Rpc {
         view: &View,
         command: &Command,
     ) -> Result<Option<(RefusalCause, CallError)>, CallError> {
-        if self.server.handle.disk_is_low() && growth_len_bytes(command) > 0 {
+        let is_full = self.served.keyspace.full_replica().is_some();
+        if is_full && growth_len_bytes(command) > 0 {
             return Ok(Some((RefusalCause::Disk, error::refusal(Refusal::NoSpace))));
         }
 
         // Usually, the disk has enough space to delete everything, and nothing needs to be
         // measured.
-        let may_exceed =
-            |limit: &u64| self.server.handle.disk_is_low() || view.live_len_bytes() > *limit;
+        let may_exceed = |limit: &u64| is_full || view.live_len_bytes() > *limit;
         if let Some(limit) = self.server.handle.max_delete_len_bytes().filter(may_exceed) {
             let deleted =
                 deleted_len_bytes(view, command, limit).map_err(|source| error::tables(&source))?;

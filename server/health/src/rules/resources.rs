@@ -51,11 +51,11 @@ fn disk_space(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Op
             Severity::Critical,
             format!("The disk of {name} is full: {sizes}."),
         )
-        .impact("All nodes refuse writes that add data. Reads and deletes succeed."),
+        .impact("Its shards refuse writes that add data. Reads and deletes succeed."),
         Some(usable) if usable < reserve.max(stored / GROWTH_SHARE) => {
             let problem = format!("The disk of {name} is almost full: {sizes}.");
             Finding::new(Kind::DiskAlmostFull, Severity::Warning, problem)
-                .impact("Below the reserve, all nodes will refuse writes that add data.")
+                .impact("Below the reserve, its shards will refuse writes that add data.")
         }
         Some(_) => return None,
     };

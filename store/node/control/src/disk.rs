@@ -2,13 +2,15 @@
 //!
 //! **Problem:** on a full disk, the log cannot continue, so nothing can be deleted either.
 //!
-//! **Idea:** below a reserve, writes that add data are refused. All nodes must store what one of
-//! them accepts, so a node with a low disk informs the others. A deleted value stays in the history
-//! until it is compacted, so a delete first needs about as much space as it frees later. Deletes
-//! are limited to a part of the remaining space.
+//! **Idea:** below a reserve, a node is full, and informs the others. [`Rooms`] decides what that
+//! means for each shard. A deleted value stays in the history until it is compacted, so a delete
+//! first needs about as much space as it frees later. Deletes are limited to a part of the
+//! remaining space.
 
+use quorate_node::Rooms;
 use quorate_types::{NodeId, Time};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A member with a low disk reports this ten times per second. Without a report for this time, it
@@ -23,8 +25,8 @@ const LOW_DELETE_SHARE: u64 = 8;
 const UNFLUSHED_DELETES: u64 = 2;
 
 /// What one node knows about the disks of the cluster. Sizes are in bytes.
-#[derive(Default)]
 pub struct Disks {
+    me: NodeId,
     /// The free space on the fullest disk of this node. `None` if it is unknown, or there is no
     /// disk.
     free_bytes: Option<u64>,
@@ -34,24 +36,51 @@ pub struct Disks {
     others: BTreeMap<NodeId, (Time, u64)>,
     /// The values that deletes have removed since the tables were last flushed.
     unflushed_bytes: u64,
+    /// Follows from the measurement and the reports. It is replaced only when it changes.
+    rooms: Arc<Rooms>,
 }
 
 impl Disks {
+    /// Knows no disk yet.
+    #[must_use]
+    pub fn new(me: NodeId) -> Disks {
+        Disks {
+            me,
+            free_bytes: None,
+            is_low_here: false,
+            others: BTreeMap::new(),
+            unflushed_bytes: 0,
+            rooms: Arc::default(),
+        }
+    }
+
     /// Records a measurement of this node. `is_low`: less than the reserve is free.
     pub fn on_measured(&mut self, free_bytes: Option<u64>, is_low: bool) {
         self.free_bytes = free_bytes;
         self.is_low_here = is_low;
+        self.update_rooms();
     }
 
     /// Another member reports a low disk, with the result of its [`Disks::report`]. Returns whether
     /// that is new.
     pub fn on_report(&mut self, now: Time, member: NodeId, max_delete_len_bytes: u64) -> bool {
-        self.others.insert(member, (now, max_delete_len_bytes)).is_none()
+        let is_new = self.others.insert(member, (now, max_delete_len_bytes)).is_none();
+        self.update_rooms();
+        is_new
     }
 
     /// Forgets the members that no longer report a low disk.
     pub fn on_tick(&mut self, now: Time) {
         self.others.retain(|_, (at, _)| now.since(*at) < OTHERS_TIMEOUT);
+        self.update_rooms();
+    }
+
+    fn update_rooms(&mut self) {
+        let here = self.is_low_here.then_some(self.me);
+        let rooms = Rooms { full: self.others.keys().copied().chain(here).collect() };
+        if *self.rooms != rooms {
+            self.rooms = Arc::new(rooms);
+        }
     }
 
     /// What this node must send to the others, if its disk is low.
@@ -60,10 +89,10 @@ impl Disks {
         self.is_low_here.then(|| self.free_bytes.unwrap_or(0) / LOW_DELETE_SHARE)
     }
 
-    /// Whether writes that add data are refused.
+    /// The room of all members.
     #[must_use]
-    pub fn is_low(&self) -> bool {
-        self.is_low_here || !self.others.is_empty()
+    pub fn rooms(&self) -> &Arc<Rooms> {
+        &self.rooms
     }
 
     /// The maximum size of the values that one delete may remove. `None`: no limit, because no disk
@@ -105,19 +134,22 @@ mod tests {
 
     #[test]
     fn the_lowest_disk_of_the_cluster_limits_writes_while_it_reports() {
-        let mut disks = Disks::default();
+        let mut disks = Disks::new(NodeId(1));
         disks.on_measured(Some(9_000), false);
-        assert_eq!((disks.is_low(), disks.max_delete_len_bytes()), (false, Some(3_000)));
+        assert_eq!(
+            (disks.rooms().full_member(), disks.max_delete_len_bytes()),
+            (None, Some(3_000))
+        );
         assert!(disks.on_report(Time(0), NodeId(2), 100));
         assert_eq!(
-            (disks.is_low(), disks.max_delete_len_bytes(), disks.report()),
-            (true, Some(100), None)
+            (disks.rooms().full_member(), disks.max_delete_len_bytes(), disks.report()),
+            (Some(NodeId(2)), Some(100), None)
         );
         assert_eq!(
             [100, 100, 1].map(|len_bytes| disks.admit_delete(len_bytes)),
             [true, true, false]
         );
         disks.on_tick(Time(0) + OTHERS_TIMEOUT);
-        assert!(!disks.is_low() && disks.admit_delete(1));
+        assert!(disks.rooms().full_member().is_none() && disks.admit_delete(1));
     }
 }

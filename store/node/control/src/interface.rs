@@ -26,7 +26,7 @@ pub struct Cluster<'a> {
     pub liveness: Liveness,
     /// The time on which most members agree, in milliseconds since 1970.
     pub unix_ms: i64,
-    /// Whether the disk of any member is almost full.
+    /// Whether the disk of any member is almost full. It may be the one that would get new shards.
     pub is_disk_low: bool,
     /// Whether a continuous backup is enabled.
     pub has_backup: bool,

@@ -133,7 +133,7 @@ impl Monitor {
             detector,
             links: LinkMonitor::new(now, options.seed),
             clocks: WallClocks::new(me),
-            disks: Disks::default(),
+            disks: Disks::new(me),
         }
     }
 
@@ -434,6 +434,6 @@ mod tests {
         let mut monitors = [1, 2].map(|id| monitor(id, None));
         monitors[1].disks_mut().on_measured(Some(800), true);
         run(2, &mut monitors);
-        assert!(monitors[0].disks().is_low());
+        assert_eq!(monitors[0].disks().rooms().full_member(), Some(NodeId(2)));
     }
 }

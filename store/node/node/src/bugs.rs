@@ -110,6 +110,9 @@ quorate_types::bugs! {
     EXECUTED_WRITE_REFUSED, "executed-write-refused", "A split refuses requests that were executed, and wait for their response.";
     WAITERS_STAY_AFTER_SPLIT, "waiters-stay-after-split", "Blocked clients keep waiting in a shard that no longer has their keys.";
     OWN_STEP_UNCHECKED, "own-step-unchecked", "A coordinator executes its own step although its range has changed.";
+    // Room.
+    ANY_FULL_NODE_COUNTS, "any-full-node-counts", "A full node stops the growth of shards that it does not keep.";
+    FULL_REPLICA_IGNORED, "full-replica-ignored", "A shard grows although its replicas are full.";
     // Workers.
     CONFIRMATION_HIDES_TERM, "confirmation-hides-term", "A shared confirmation of reads includes a group that has a newer term.";
     GROUP_NEVER_WAKES, "group-never-wakes", "Quiescent groups do not notice that the heartbeats of a peer have stopped.";

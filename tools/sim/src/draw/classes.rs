@@ -22,6 +22,7 @@ quorate_types::named! {
         /// Syncs are slow.
         SlowDisk = "slow-disk",
         FailSync = "fail-sync",
+        /// A disk has no space left, or only its reserve.
         FullDisk = "full-disk",
         /// A log is damaged: flipped bits, unreadable sectors, misdirected writes.
         Damage = "damage",
@@ -53,7 +54,7 @@ impl FaultClass {
             FaultKind::Pause { .. } => FaultClass::Pause,
             FaultKind::SlowDisk { .. } => FaultClass::SlowDisk,
             FaultKind::FailSync { .. } => FaultClass::FailSync,
-            FaultKind::FullDisk { .. } => FaultClass::FullDisk,
+            FaultKind::FullDisk { .. } | FaultKind::LowDisk { .. } => FaultClass::FullDisk,
             FaultKind::MisdirectedWrite { .. }
             | FaultKind::FlipBit { .. }
             | FaultKind::LatentSectorError { .. } => FaultClass::Damage,

@@ -128,6 +128,9 @@ fn faults_at(
             extra_us: banded(rng, &SLOW_SYNC_US),
         },
         FaultClass::FailSync => FaultKind::FailSync { target: target(rng, cluster.ids) },
+        FaultClass::FullDisk if rng.chance(1, 2) => {
+            FaultKind::LowDisk { target: target(rng, cluster.ids) }
+        }
         FaultClass::FullDisk => FaultKind::FullDisk { target: target(rng, cluster.ids) },
         FaultClass::Tables => FaultKind::FailTables { target: target(rng, cluster.ids) },
         FaultClass::Damage => damage(rng, cluster.expendable),

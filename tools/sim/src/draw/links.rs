@@ -48,6 +48,19 @@ pub fn broken_link(seed: u64, options: &DrawOptions) -> Option<Scenario> {
     }
     let nodes = options.nodes.unwrap_or(within(&mut rng, NODES));
     let faults = faults(&mut rng, nodes);
+    Some(with_only(seed, &mut rng, options, nodes, faults, "one broken link"))
+}
+
+/// A cluster with the timing of production and only these faults. The run lasts as long as the
+/// first one.
+pub fn with_only(
+    seed: u64,
+    rng: &mut Rng,
+    options: &DrawOptions,
+    nodes: u64,
+    faults: Vec<Fault>,
+    description: &str,
+) -> Scenario {
     let faulty_ms = Some((faults[0].at_us + faults[0].for_us).div_ceil(1_000));
     let [redis, leaderless, sharded] = [(); 3].map(|()| Some(rng.chance(1, 2)));
     let mut calm = DrawOptions {
@@ -74,8 +87,8 @@ pub fn broken_link(seed: u64, options: &DrawOptions) -> Option<Scenario> {
         failure_detector: true,
         ..Settings::plain(nodes)
     };
-    let note = drawn.note.replace("faults: none", "faults: one broken link");
-    Some(Scenario { note, settings, faults, core: (1..=nodes).collect(), ..drawn })
+    let note = drawn.note.replace("faults: none", &format!("faults: {description}"));
+    Scenario { note, settings, faults, core: (1..=nodes).collect(), ..drawn }
 }
 
 /// The broken link is first.

@@ -26,6 +26,7 @@
 //! | `lost_disk` | a disk that is lost during membership changes |
 //! | `detection` | whether nodes notice stalls and failures |
 //! | `links` | whether nodes route around broken links; runs with one broken link |
+//! | `low_disks` | runs in which some disks stay low |
 //! | `numbered` | clients that number their writes |
 //! | `redis` | Redis keyspaces |
 //! | `leaderless` | leaderless keyspaces |
@@ -47,6 +48,7 @@ mod jobs;
 mod leaderless;
 mod links;
 mod lost_disk;
+mod low_disks;
 mod membership;
 mod numbered;
 mod operations;
@@ -120,6 +122,8 @@ pub struct DrawOptions {
     /// Whether many reads of shards are stale, also on nodes without a replica. No seed has that
     /// many by itself.
     pub stale_reads: bool,
+    /// Whether some disks stay low, and at most one node is down. No seed has such a run by itself.
+    pub low_disks: bool,
     /// Only these faults. Faults that need more nodes than the cluster has do not occur.
     pub faults: BTreeSet<FaultClass>,
     /// Only these workloads, if the cluster's keyspaces support them. If empty, clients send no
@@ -150,6 +154,7 @@ impl Default for DrawOptions {
             broken_link: None,
             features: None,
             stale_reads: false,
+            low_disks: false,
             faults: FaultClass::ALL.into(),
             workloads: Workload::ALL.into(),
             faulty_ms: None,
@@ -191,6 +196,9 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
 
 /// The scenario to which the features add their own faults and jobs.
 fn draw_plain(seed: u64, options: &DrawOptions) -> Scenario {
+    if options.low_disks {
+        return low_disks::draw(seed, options);
+    }
     if let Some(scenario) = links::broken_link(seed, options) {
         return scenario;
     }

@@ -62,6 +62,7 @@ pub fn describe_fault(kind: &FaultKind) -> String {
             format!("the next sync of the log of {} fails", whom(*target))
         }
         FaultKind::FullDisk { target } => format!("the disk of {} is full", whom(*target)),
+        FaultKind::LowDisk { target } => format!("the disk of {} is almost full", whom(*target)),
         FaultKind::MisdirectedWrite { target, .. } => {
             format!(
                 "a write of the log of {} goes to a wrong position, then its power fails",

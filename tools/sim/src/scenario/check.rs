@@ -434,6 +434,7 @@ impl FaultKind {
             | FaultKind::SlowDisk { target, .. }
             | FaultKind::FailSync { target }
             | FaultKind::FullDisk { target }
+            | FaultKind::LowDisk { target }
             | FaultKind::MisdirectedWrite { target, .. }
             | FaultKind::FlipBit { target, .. }
             | FaultKind::LatentSectorError { target, .. }

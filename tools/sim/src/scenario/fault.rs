@@ -55,6 +55,8 @@ pub enum FaultKind {
     FailSync { target: Target },
     /// A node's disk is full. Afterwards an operator frees space and restarts the node.
     FullDisk { target: Target },
+    /// A node's disk has only its reserve left. Writes to it still succeed.
+    LowDisk { target: Target },
     /// A write of a node's log goes to the wrong place. Then the power fails.
     MisdirectedWrite {
         target: Target,
@@ -172,6 +174,7 @@ impl FaultKind {
             FaultKind::SlowDisk { .. } => "slow-disk",
             FaultKind::FailSync { .. } => "fail-sync",
             FaultKind::FullDisk { .. } => "full-disk",
+            FaultKind::LowDisk { .. } => "low-disk",
             FaultKind::MisdirectedWrite { .. } => "misdirected-write",
             FaultKind::FlipBit { .. } => "flip-bit",
             FaultKind::LatentSectorError { .. } => "latent-sector-error",

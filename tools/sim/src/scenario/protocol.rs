@@ -73,6 +73,7 @@ impl FaultKind {
             self,
             FaultKind::FailSync { .. }
                 | FaultKind::FullDisk { .. }
+                | FaultKind::LowDisk { .. }
                 | FaultKind::OldCopy { .. }
                 | FaultKind::CopyDisk { .. }
                 | FaultKind::FailTables { .. }

@@ -135,6 +135,7 @@ impl World {
                 }
             }
             FaultKind::FullDisk { .. } => self.host(id).disk.fill(),
+            FaultKind::LowDisk { .. } => self.host(id).disk.begin_low(),
             FaultKind::FailTables { .. } => {
                 if self.hosts.is_up(id) {
                     self.host(id).disk.fail_tables();
@@ -190,6 +191,7 @@ impl World {
             (FaultKind::SlowDisk { .. }, Some(id)) => {
                 self.host(id).disk.end_slow(fault);
             }
+            (FaultKind::LowDisk { .. }, Some(id)) => self.host(id).disk.end_low(),
             (FaultKind::FullDisk { .. }, Some(id)) => {
                 self.host(id).disk.free();
                 self.operate(id);

@@ -8,7 +8,7 @@
 //! out effects (`executor`), starts and stops nodes (`lifecycle`, `membership`), changes keyspaces
 //! (`operator`, `catalog`), runs controllers (`control`), and injects faults (`faults`). The
 //! components do not depend on it. Each one keeps its own state, and gets the `Environment` as an
-//! argument. Only `liveness` and `broken_link` drive the world.
+//! argument. Only `liveness`, `broken_link` and `low_disks` drive the world.
 //!
 //! **Invariant:** everything that happens follows from the scenario.
 
@@ -21,6 +21,7 @@ mod faults;
 mod healing;
 mod kv;
 mod liveness;
+mod low_disks;
 mod nodes;
 mod operations;
 mod redis;
@@ -127,6 +128,7 @@ impl World {
         let faulty = Time::from_millis(self.env.scenario.faulty_ms);
         let healing = Time::from_millis(self.env.scenario.faulty_ms + self.env.scenario.healing_ms);
         self.check_broken_link();
+        self.check_low_disks();
         self.run_until(faulty);
         if self.violation().is_some() {
             return;

@@ -55,9 +55,9 @@ fn every_kind_of_fault_shape_and_target_occurs() {
             scenario.nodes > 1 && crashed.values().any(|n| *n == scenario.nodes as usize),
         );
     }
-    // Seven shapes of cuts, three directions of isolation, three kinds of wiped data, and sixteen
+    // Seven shapes of cuts, three directions of isolation, three kinds of wiped data, and seventeen
     // others.
-    assert_eq!(kinds.len(), 7 + 3 + 3 + 16, "{kinds:?}");
+    assert_eq!(kinds.len(), 7 + 3 + 3 + 17, "{kinds:?}");
     assert!(leader > 100 && beyond > 100 && at_once > 5, "{leader} {beyond} {at_once}");
 }
 

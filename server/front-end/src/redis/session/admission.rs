@@ -9,10 +9,10 @@ use super::RedisSession;
 use crate::failure::Failure;
 use crate::observe::audit;
 use quorate_node::declaration::DATABASES_MAX;
-use quorate_redis_data::{Command, Request, ResourceLimit, Response, Rights, Watched};
+use quorate_redis_data::{Command, Group, Request, ResourceLimit, Response, Rights, Watched};
 use quorate_redis_server::{CommandFailure, is_maxmemory};
 use quorate_resp::Reply;
-use quorate_types::{Bytes, GroupId, RequestFailure};
+use quorate_types::{Bytes, GroupId, NodeId, RequestFailure};
 
 /// The result of [`RedisSession::admit`]. Most requests need no follow-up.
 pub(super) type Admission = Result<Option<Box<FollowUp>>, CommandFailure>;
@@ -41,6 +41,8 @@ impl FollowUp {
 /// Why [`RedisSession::check`] rejects a command.
 pub(super) enum Rejection {
     Failed(CommandFailure),
+    /// It may add data to a shard that cannot grow, because this member is full.
+    Full(NodeId),
     /// It moves or copies a key to another keyspace.
     OtherKeyspace,
 }
@@ -50,8 +52,11 @@ impl RedisSession {
     #[inline]
     pub(super) fn check(&self, command: &Command) -> Result<(), Rejection> {
         self.access.permit(&self.databases, command).map_err(Rejection::Failed)?;
-        if command.spec().may_take_memory() && self.store.handle.disk_is_low() {
-            return Err(Rejection::Failed(CommandFailure::DiskAlmostFull));
+        if command.spec().may_take_memory()
+            && let Some(keyspace) = self.databases.get(command.database())
+            && let Some(full) = keyspace.full_replica_for(command)
+        {
+            return Err(Rejection::Full(full));
         }
 
         // The shard rejects a number that is no database.
@@ -76,6 +81,12 @@ impl RedisSession {
             Rejection::Failed(failure) => {
                 self.record_refusal(Some(position), command, Failure::of_command(failure));
                 failure.reply()
+            }
+            Rejection::Full(full) => {
+                let failure = CommandFailure::DiskAlmostFull;
+                self.record_refusal(Some(position), command, Failure::of_command(failure));
+                let full = self.store.handle.metadata().name_of(full);
+                Reply::error(format!("{failure}: free disk space on {full}, or delete keys"))
             }
             Rejection::OtherKeyspace => Reply::error(
                 "ERR that database is in another keyspace: read the value and write it there instead",
@@ -147,11 +158,12 @@ impl RedisSession {
             Request::Watch(_) | Request::Requeue { .. } => return Ok(None),
         };
 
-        let disk_is_low = self.store.handle.disk_is_low();
+        let keyspace = &self.databases.keyspaces[keyspace_index];
         let mut follow_up = None::<Box<FollowUp>>;
         for (position, command) in commands.iter_mut().enumerate() {
             // Only the shard knows whether a script adds data.
-            if disk_is_low {
+            if command.spec().group == Group::Script && keyspace.full_replica_for(command).is_some()
+            {
                 command.note_resource_limit(ResourceLimit::Disk);
             }
             if let Some(kind) = audit::of_command(command, declared.audit) {

@@ -44,7 +44,7 @@ impl Handle {
             leads,
             liveness: self.liveness(),
             unix_ms: self.unix_ms(),
-            is_disk_low: self.disk_is_low(),
+            is_disk_low: self.full_member().is_some(),
             has_backup: self.backup_settings().is_some(),
             configuration: &configuration,
         })

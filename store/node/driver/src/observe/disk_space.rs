@@ -51,11 +51,6 @@ impl DiskSpace {
         self.monitor.with(|monitor| access(monitor.disks_mut()))
     }
 
-    /// Whether less than the reserve is free, here or on another member.
-    pub fn is_low(&self) -> bool {
-        self.monitor.is_disk_low()
-    }
-
     /// Whether the disk of this node had less free space than the reserve at the last check.
     pub fn is_low_here(&self) -> bool {
         self.disks(|disks| disks.report()).is_some()
@@ -73,7 +68,9 @@ impl DiskSpace {
 
     /// Whether the tables must be flushed soon, so that the free space reflects recent deletes.
     pub fn awaits_flush(&self) -> bool {
-        self.is_low() || self.disks(|disks| disks.unflushed_bytes()) >= self.options.segment_bytes
+        // While a member is full, even small deletes wait for each other.
+        let max_bytes = if self.monitor.rooms().is_some() { 1 } else { self.options.segment_bytes };
+        self.is_low_here() || self.disks(|disks| disks.unflushed_bytes()) >= max_bytes
     }
 
     /// As [`Disks::admit_delete`].
@@ -118,8 +115,8 @@ impl DiskSpace {
         match (was_low, low) {
             (false, Some((_, part))) => tracing::error!(
                 path = %part.display(),
-                "the disk is almost full: writes that add data are rejected until you delete keys and compact, or \
-                 free disk space"
+                "the disk is almost full: the shards of this node reject writes that add data until you delete \
+                 keys and compact, or free disk space"
             ),
             (true, None) => {
                 tracing::info!("enough disk space is free again: all writes are accepted");
@@ -192,7 +189,7 @@ mod tests {
         let check = |options, is_low, has_ballast| {
             let space = DiskSpace::new(Some(dir.path()), options, monitor());
             space.adjust_ballast();
-            assert_eq!((space.is_low(), space.is_low_here()), (is_low, is_low));
+            assert_eq!((space.monitor.rooms().is_some(), space.is_low_here()), (is_low, is_low));
             assert!(
                 space.max_delete_len_bytes() < Some(u64::MAX / 3)
                     && space.max_delete_len_bytes() > Some(0)
@@ -203,7 +200,7 @@ mod tests {
         check(options(0, 1 << 10), false, true);
         check(options(0, 1 << 60), false, false);
         assert!(
-            !DiskSpace::new(None, options(u64::MAX, 1), monitor()).is_low(),
+            !DiskSpace::new(None, options(u64::MAX, 1), monitor()).is_low_here(),
             "a node in memory uses no disk"
         );
     }

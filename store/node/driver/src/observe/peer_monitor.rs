@@ -1,13 +1,15 @@
 //! The [`Monitor`] of this node, for all threads. The first executor runs it.
 
 use crate::observe::meters::Traffic;
+use arc_swap::ArcSwap;
 use quorate_control::monitor::{Monitor, Options, Protocols};
 use quorate_membership::failure_detector::PhiThreshold;
+use quorate_node::Rooms;
 use quorate_node::links::Connection;
 use quorate_types::{Lock, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The longest pause between two attempts to connect.
@@ -15,8 +17,10 @@ const CONNECT_TIME: Duration = Duration::from_secs(1);
 
 pub struct PeerMonitor {
     monitor: Mutex<Monitor>,
-    /// A copy of the flag in the monitor, so that each write can read it without the lock.
-    is_disk_low: AtomicBool,
+    /// A copy of those in the monitor, so that writes can read them without the lock.
+    rooms: ArcSwap<Rooms>,
+    /// Whether they have a full member. Usually, a write reads only this.
+    has_full_member: AtomicBool,
     /// For each executor, the peers to which one of its connections is closed.
     closed: Mutex<BTreeMap<usize, BTreeSet<NodeId>>>,
 }
@@ -33,8 +37,9 @@ impl PeerMonitor {
             Options { seed, phi_threshold, protocols: Protocols::ALL, connect_time: CONNECT_TIME };
         let monitor = Monitor::new(me, now, options);
         PeerMonitor {
+            rooms: ArcSwap::new(monitor.disks().rooms().clone()),
+            has_full_member: AtomicBool::new(false),
             monitor: Mutex::new(monitor),
-            is_disk_low: AtomicBool::new(false),
             closed: Mutex::default(),
         }
     }
@@ -43,13 +48,19 @@ impl PeerMonitor {
     pub fn with<T>(&self, access: impl FnOnce(&mut Monitor) -> T) -> T {
         let mut monitor = self.monitor.hold();
         let result = access(&mut monitor);
-        self.is_disk_low.store(monitor.disks().is_low(), Ordering::Relaxed);
+
+        let rooms = monitor.disks().rooms();
+        if !Arc::ptr_eq(rooms, &self.rooms.load()) {
+            self.rooms.store(rooms.clone());
+            self.has_full_member.store(rooms.full_member().is_some(), Ordering::Release);
+        }
         result
     }
 
-    /// Whether less than the reserve is free, here or on another member.
-    pub fn is_disk_low(&self) -> bool {
-        self.is_disk_low.load(Ordering::Relaxed)
+    /// The room of all members. `None` while none is full, so that every shard may grow.
+    #[inline]
+    pub fn rooms(&self) -> Option<Arc<Rooms>> {
+        self.has_full_member.load(Ordering::Acquire).then(|| self.rooms.load_full())
     }
 
     /// Sets the peers to which a connection of this executor is closed.

@@ -705,7 +705,7 @@ impl Executor {
                 let member = self.node.peer_directory.name_of(member);
                 tracing::error!(
                     member,
-                    "the disk of a member is almost full: writes that add data are rejected on all nodes"
+                    "the disk of a member is almost full: its shards reject writes that add data"
                 );
             }
         }

@@ -63,9 +63,9 @@ pub enum ChangeError {
     )]
     BreaksLeaderboard { name: String, number: u16 },
     #[error(
-        "a disk of the cluster is almost full, so no keyspace was created: free space, and try again"
+        "the disk of {0} is almost full, so no keyspace was created: free space, and try again"
     )]
-    DiskIsLow,
+    DiskIsLow(String),
     #[error("the log refused the change: {0:?}")]
     Log(Refusal),
 }
@@ -211,8 +211,8 @@ impl Handle {
     ) -> Result<Changed, ChangeError> {
         self.sync_catalog().await?;
         // Repeating the creation of an existing keyspace needs no space.
-        if self.disk_is_low() && self.keyspace(&keyspace.name).is_none() {
-            return Err(ChangeError::DiskIsLow);
+        if let Some(full) = self.full_member().filter(|_| self.keyspace(&keyspace.name).is_none()) {
+            return Err(ChangeError::DiskIsLow(self.metadata().name_of(full)));
         }
 
         let create = || self.change_keyspace(|_| Ok(Change::Create { keyspace: keyspace.clone() }));

@@ -6,7 +6,7 @@
 //! | `keyspace` | [`Keyspace`](keyspace::Keyspace); reads and writes of etcd keys |
 //! | `watch_stream` | watches of etcd keys |
 //! | `redis` | Redis requests: without a router (`inline`), or with one (`routed`) |
-//! | `quota`, `activity` | admit and count the requests of a keyspace |
+//! | `quota`, `room`, `activity` | admit and count the requests of a keyspace |
 //! | `catalog`, `jobs` | find and change keyspaces; start, cancel and await jobs |
 //! | `member_statuses`, `defragment` | requests of operators |
 //!
@@ -32,4 +32,5 @@ pub(crate) mod keyspace;
 pub(crate) mod member_statuses;
 pub(crate) mod quota;
 pub(crate) mod redis;
+pub(crate) mod room;
 pub(crate) mod watch_stream;

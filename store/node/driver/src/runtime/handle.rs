@@ -300,14 +300,14 @@ impl Handle {
         self.inner.shared.tracer.as_ref()
     }
 
-    /// Whether writes that add data are rejected, because the disk of this node or of another
-    /// member is almost full.
+    /// Any member whose disk is almost full. It may be the one that would get a new shard. For
+    /// writes, see [`Keyspace::full_replica`](crate::Keyspace::full_replica).
     #[must_use]
-    pub fn disk_is_low(&self) -> bool {
-        self.inner.shared.disk_space.is_low()
+    pub fn full_member(&self) -> Option<NodeId> {
+        self.inner.shared.monitor.rooms()?.full_member()
     }
 
-    /// Like [`Handle::disk_is_low`], but only for the disk of this node.
+    /// Whether the disk of this node is almost full.
     #[must_use]
     pub fn own_disk_is_low(&self) -> bool {
         self.inner.shared.disk_space.is_low_here()

@@ -39,8 +39,7 @@ pub enum PeerMessage {
     Probe(failure_detector::Message),
     /// Between the clients of publish/subscribe. No shard handles it.
     PubSub(pubsub::PeerMessage),
-    /// The sender's disk is almost full, so all nodes must reject writes that add data. No shard
-    /// handles it.
+    /// The sender's disk is almost full. No shard handles it.
     LowDisk {
         /// How many bytes of values one delete may remove.
         max_delete_len_bytes: u64,

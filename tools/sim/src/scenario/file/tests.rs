@@ -30,6 +30,7 @@ fn full() -> Scenario {
         FaultKind::ClockStrobe { target: all, by_ms: 12, every_ms: 3 },
         FaultKind::Transfer { to: 3 },
         FaultKind::OldCopy { target: lost },
+        FaultKind::LowDisk { target: all },
     ];
     let calls = [
         ApiCall::Get { key: 0 },

@@ -17,7 +17,7 @@ const LATENESS: Duration = Duration::from_millis(300);
 const CANCELLATION_MAX: Duration = Duration::from_secs(1);
 /// The last requests of a run have ids from here on. Clients use much lower ones.
 pub const FIRST_PROBE: RequestId = 1 << 40;
-/// The requests that check a broken link have ids from here on.
+/// The requests that check a broken link or low disks have ids from here on.
 pub const FIRST_LINK_PROBE: RequestId = FIRST_PROBE + (1 << 39);
 /// Changes of the member list that nodes propose have ids from here on.
 const FIRST_PROPOSAL: RequestId = 1 << 41;

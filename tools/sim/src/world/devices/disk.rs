@@ -33,6 +33,8 @@ pub struct HostDisk {
     slow_sync_us: BTreeMap<usize, u64>,
     /// Number of active faults that keep the disk full.
     full: u64,
+    /// Number of active faults that leave only the reserve.
+    low: u64,
     /// Set while a misdirected write is planned or has happened: the number of batches written
     /// since it was planned.
     astray: Option<u64>,
@@ -55,6 +57,7 @@ impl HostDisk {
             sync_fails: false,
             slow_sync_us: BTreeMap::new(),
             full: 0,
+            low: 0,
             astray: None,
             last_batch: None,
             is_last_batch_new: false,
@@ -104,6 +107,12 @@ impl HostDisk {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.full > 0
+    }
+
+    /// Whether less than the reserve is free.
+    #[must_use]
+    pub fn is_low(&self) -> bool {
+        self.low > 0 || self.is_full()
     }
 
     #[must_use]
@@ -156,6 +165,14 @@ impl HostDisk {
         }
     }
 
+    pub fn begin_low(&mut self) {
+        self.low += 1;
+    }
+
+    pub fn end_low(&mut self) {
+        self.low = self.low.saturating_sub(1);
+    }
+
     pub fn misdirect_next_write(&mut self, at: u64) {
         self.files.misdirect_next_write(at);
         self.astray = Some(0);
@@ -190,6 +207,7 @@ impl HostDisk {
         self.forget_plans();
         self.files.set_capacity_bytes(None);
         self.full = 0;
+        self.low = 0;
         self.slow_sync_us.clear();
     }
 
