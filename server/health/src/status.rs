@@ -462,7 +462,7 @@ pub struct KeyLoad {
 pub struct DiskStatus {
     /// `None` if the node has no disk.
     pub free_bytes: Option<u64>,
-    /// With less free space, all nodes refuse writes that add data.
+    /// With less free space, this node pauses, or its shards refuse writes that add data.
     pub reserve_bytes: u64,
     pub log_len_bytes: u64,
     /// The number of recent syncs of the log.

@@ -78,7 +78,7 @@ quorate_types::named! {
         BrokenLink = "all clients are served again within 3 s after one link breaks",
         /// If the only faults are low disks, and perhaps one node that is down, each shard decides
         /// by the room of its own replicas.
-        Room = "a full node stops only the growth of shards that need it",
+        Room = "a full node stops only the growth of shards that need it, and pauses in the others",
         /// A leader keeps the entries after a snapshot that it sends, unless its log has reached
         /// its limit.
         CatchUp = "one snapshot is enough for a member to catch up",

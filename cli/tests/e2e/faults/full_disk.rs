@@ -2,11 +2,14 @@
 
 use crate::harness::cluster::{Cluster, launcher, redis_as_root};
 use crate::harness::history::{History, RECORDED};
-use crate::harness::process::{TIMEOUT, without_login};
+use crate::harness::process::{TIMEOUT, wait_until, without_login};
 use quorate_client::pb::RangeRequest;
 use quorate_client::{Client, Keys};
 use quorate_processes::SmallDisk;
+use quorate_redis_oracle::Connection;
+use quorate_resp::Protocol;
 use std::fs;
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -79,6 +82,27 @@ async fn what_adds_no_data_is_done_on_a_disk_that_is_almost_full() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(!send_request("SET key value").is_error());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_minority_pauses_and_resumes_when_it_is_needed() {
+    let mut cluster = Cluster::start(&launcher().without_logins().nodes(3));
+    assert!(cluster[2].terminate().success());
+    cluster[2].flag("--disk-reserve-bytes", (1_u64 << 60).to_string()).spawn();
+    wait_until("it listens", || TcpStream::connect(cluster[2].addresses.redis_socket()).is_ok());
+    let send = |cluster: &Cluster, at: usize, line: &str| {
+        let mut redis = Connection::open(cluster[at].addresses.redis_socket(), Protocol::Resp2);
+        let words: Vec<_> = line.split(' ').map(|word| word.to_owned().into()).collect();
+        format!("{:?}", redis.send_request(&words))
+    };
+    wait_until("the full node pauses", || send(&cluster, 2, "DEL key").contains("another node"));
+
+    cluster.client(&[0], TIMEOUT).put("key", "value").await.unwrap();
+    wait_until("a shard grows", || send(&cluster, 1, "SET key value").contains("OK"));
+
+    cluster[1].kill();
+    wait_until("growth is refused", || send(&cluster, 0, "SET key other").contains("on n3"));
+    assert_eq!(cluster.client(&[0], TIMEOUT).delete("key").await.unwrap().deleted, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -36,6 +36,7 @@ pub(super) fn is_cut_off(handle: &Handle, keyspace: &Keyspace) -> bool {
             let replicas = declaration.replicas.map_or(members, usize::from);
             lost_quorums(members, responding.len(), replicas, writes)
         }
+        Level::Linearizable | Level::Sequential if handle.is_paused() => Lost::All,
         Level::Linearizable | Level::Sequential => lost_leaders(keyspace, &responding),
     };
     lost == Lost::All || (lost == Lost::Some && 2 * responding.len() < members)

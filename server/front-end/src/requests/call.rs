@@ -637,7 +637,7 @@ impl Rpc {
         // Usually, the disk has enough space to delete everything, and nothing needs to be
         // measured.
         let may_exceed = |limit: &u64| is_full || view.live_len_bytes() > *limit;
-        if let Some(limit) = self.server.handle.max_delete_len_bytes().filter(may_exceed) {
+        if let Some(limit) = self.served.keyspace.max_delete_len_bytes().filter(may_exceed) {
             let deleted =
                 deleted_len_bytes(view, command, limit).map_err(|source| error::tables(&source))?;
             let Some(len_bytes) = deleted else {
@@ -663,7 +663,7 @@ impl Rpc {
     /// call's timeout.
     async fn wait_for_deletes(&self, len_bytes: u64) -> bool {
         let turn = async {
-            while len_bytes > 0 && !self.server.handle.admit_delete(len_bytes) {
+            while len_bytes > 0 && !self.served.keyspace.admit_delete(len_bytes) {
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
         };

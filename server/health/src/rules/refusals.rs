@@ -171,6 +171,8 @@ fn explains(
         (Kind::DiskFull, Disk) | (Kind::MemoryFull, Memory | Quota) | (Kind::QuotaUsed, Quota) => {
             is_noticed
         }
+        // The node pauses.
+        (Kind::DiskFull, NoLeader | NodeFailed | Timeout) => is_here,
         (Kind::TooManyConnections, Connections) => is_noticed && is_here,
         (Kind::NodeFailed | Kind::NodeCutOff, _) if is_here => true,
         (Kind::ReplicaDiffers, NodeFailed | Timeout) => is_noticed,

@@ -51,15 +51,19 @@ fn disk_space(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Op
             Severity::Critical,
             format!("The disk of {name} is full: {sizes}."),
         )
-        .impact("Its shards refuse writes that add data. Reads and deletes succeed."),
+        .impact(
+            "Shards whose other replicas have room continue without it, and its clients must use other nodes. Its \
+             other shards refuse writes that add data.",
+        ),
         Some(usable) if usable < reserve.max(stored / GROWTH_SHARE) => {
             let problem = format!("The disk of {name} is almost full: {sizes}.");
             Finding::new(Kind::DiskAlmostFull, Severity::Warning, problem)
-                .impact("Below the reserve, its shards will refuse writes that add data.")
+                .impact("Below the reserve, it will pause, or its shards will refuse writes that add data.")
         }
         Some(_) => return None,
     };
-    let advice = format!("on {name}: free disk space there, or delete keys and compact");
+    let advice =
+        format!("on {name}: free disk space there. If all nodes fill up, delete keys and compact");
     Some(finding.affecting(names(keyspaces, |_| true)).fix("df -h", advice))
 }
 

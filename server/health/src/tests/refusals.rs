@@ -57,4 +57,10 @@ fn only_a_short_interruption_with_a_known_reason_is_a_note() {
         "warning node-down n3; warning requests-fail n1 default",
     );
     check(|world| world.node(2).disk.free_bytes = Some(0), Disk, (50, 9), "critical disk-full n2");
+    check(
+        |world| world.node(1).disk.free_bytes = Some(0),
+        NoLeader,
+        (50, 9),
+        "critical disk-full n1",
+    );
 }

@@ -2,14 +2,14 @@
 //!
 //! **Problem:** on a full disk, the log cannot continue, so nothing can be deleted either.
 //!
-//! **Idea:** below a reserve, a node is full, and informs the others. [`Rooms`] decides what that
+//! **Idea:** near its reserve, a node reports its room to the others. [`Rooms`] decides what that
 //! means for each shard. A deleted value stays in the history until it is compacted, so a delete
 //! first needs about as much space as it frees later. Deletes are limited to a part of the
 //! remaining space.
 
-use quorate_node::Rooms;
+use quorate_node::{Room, Rooms};
 use quorate_types::{NodeId, Time};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,16 +24,24 @@ const LOW_DELETE_SHARE: u64 = 8;
 /// one.
 const UNFLUSHED_DELETES: u64 = 2;
 
+/// What a node whose room is not ample sends to the others.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Report {
+    pub room: Room,
+    /// The maximum size of the values that one delete may remove.
+    pub max_delete_len_bytes: u64,
+}
+
 /// What one node knows about the disks of the cluster. Sizes are in bytes.
 pub struct Disks {
     me: NodeId,
     /// The free space on the fullest disk of this node. `None` if it is unknown, or there is no
     /// disk.
     free_bytes: Option<u64>,
-    is_low_here: bool,
-    /// The other members with low disks: the time of their last report, and their limit for one
-    /// delete.
-    others: BTreeMap<NodeId, (Time, u64)>,
+    room: Room,
+    /// The last reports of other members, with their times.
+    others: BTreeMap<NodeId, (Time, Report)>,
+    silent: BTreeSet<NodeId>,
     /// The values that deletes have removed since the tables were last flushed.
     unflushed_bytes: u64,
     /// Follows from the measurement and the reports. It is replaced only when it changes.
@@ -47,46 +55,60 @@ impl Disks {
         Disks {
             me,
             free_bytes: None,
-            is_low_here: false,
+            room: Room::Ample,
             others: BTreeMap::new(),
+            silent: BTreeSet::new(),
             unflushed_bytes: 0,
             rooms: Arc::default(),
         }
     }
 
-    /// Records a measurement of this node. `is_low`: less than the reserve is free.
-    pub fn on_measured(&mut self, free_bytes: Option<u64>, is_low: bool) {
+    /// Records a measurement of this node.
+    pub fn on_measured(&mut self, free_bytes: Option<u64>, room: Room) {
         self.free_bytes = free_bytes;
-        self.is_low_here = is_low;
+        self.room = room;
         self.update_rooms();
     }
 
-    /// Another member reports a low disk, with the result of its [`Disks::report`]. Returns whether
-    /// that is new.
-    pub fn on_report(&mut self, now: Time, member: NodeId, max_delete_len_bytes: u64) -> bool {
-        let is_new = self.others.insert(member, (now, max_delete_len_bytes)).is_none();
+    /// Another member has sent its [`Disks::report`]. Returns whether it has just become full.
+    pub fn on_report(&mut self, now: Time, member: NodeId, report: Report) -> bool {
+        let was_full = self.rooms.of(member).is_full();
+        self.others.insert(member, (now, report));
         self.update_rooms();
-        is_new
+        report.room.is_full() && !was_full
     }
 
-    /// Forgets the members that no longer report a low disk.
-    pub fn on_tick(&mut self, now: Time) {
+    /// Forgets the members that no longer report. `silent` are those that do not respond.
+    pub fn on_tick(&mut self, now: Time, silent: BTreeSet<NodeId>) {
         self.others.retain(|_, (at, _)| now.since(*at) < OTHERS_TIMEOUT);
+        self.silent = silent;
         self.update_rooms();
     }
 
     fn update_rooms(&mut self) {
-        let here = self.is_low_here.then_some(self.me);
-        let rooms = Rooms { full: self.others.keys().copied().chain(here).collect() };
+        let others = self.others.iter().map(|(id, (_, report))| (*id, report.room));
+        let limited: BTreeMap<NodeId, Room> =
+            others.chain([(self.me, self.room)]).filter(|(_, room)| *room != Room::Ample).collect();
+        // While all members have room, silence decides nothing, and need not wake the shards.
+        let silent = if limited.is_empty() { BTreeSet::new() } else { self.silent.clone() };
+
+        let rooms = Rooms { limited, silent };
         if *self.rooms != rooms {
             self.rooms = Arc::new(rooms);
         }
     }
 
-    /// What this node must send to the others, if its disk is low.
+    /// What this node must send to the others, if anything.
     #[must_use]
-    pub fn report(&self) -> Option<u64> {
-        self.is_low_here.then(|| self.free_bytes.unwrap_or(0) / LOW_DELETE_SHARE)
+    pub fn report(&self) -> Option<Report> {
+        let max_delete_len_bytes = self.free_bytes.unwrap_or(0) / LOW_DELETE_SHARE;
+        (self.room != Room::Ample).then_some(Report { room: self.room, max_delete_len_bytes })
+    }
+
+    /// Whether less than the reserve is free on this node.
+    #[must_use]
+    pub fn is_low_here(&self) -> bool {
+        self.room.is_full()
     }
 
     /// The room of all members.
@@ -95,18 +117,22 @@ impl Disks {
         &self.rooms
     }
 
-    /// The maximum size of the values that one delete may remove. `None`: no limit, because no disk
-    /// is known.
+    /// The maximum size of the values that one delete may remove, in a keyspace whose replicas on
+    /// these nodes are `paused`. `None`: no limit, because no disk is known.
     #[must_use]
-    pub fn max_delete_len_bytes(&self) -> Option<u64> {
-        let here = self.report().or(self.free_bytes.map(|free_bytes| free_bytes / DELETE_SHARE));
-        self.others.values().map(|(_, max_bytes)| *max_bytes).chain(here).min()
+    pub fn max_delete_len_bytes(&self, paused: &[NodeId]) -> Option<u64> {
+        let others = self.others.iter().map(|(id, (_, report))| (*id, *report));
+        let reports = others.chain(self.report().map(|report| (self.me, report)));
+        let full = reports.filter(|(id, report)| report.room.is_full() && !paused.contains(id));
+
+        let here = self.free_bytes.map(|free_bytes| free_bytes / DELETE_SHARE);
+        full.map(|(_, report)| report.max_delete_len_bytes).chain(here).min()
     }
 
     /// Counts a delete of values of this size. Returns false if it must wait, because the free
     /// space does not show earlier deletes yet.
-    pub fn admit_delete(&mut self, len_bytes: u64) -> bool {
-        let Some(max_bytes) = self.max_delete_len_bytes() else { return true };
+    pub fn admit_delete(&mut self, len_bytes: u64, paused: &[NodeId]) -> bool {
+        let Some(max_bytes) = self.max_delete_len_bytes(paused) else { return true };
         let sum = self.unflushed_bytes.saturating_add(len_bytes);
         let is_admitted =
             self.unflushed_bytes == 0 || sum <= max_bytes.saturating_mul(UNFLUSHED_DELETES);
@@ -133,23 +159,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_disk_of_the_cluster_limits_writes_while_it_reports() {
+    fn the_lowest_disk_limits_deletes_while_it_reports_and_does_not_pause() {
+        let other = NodeId(2);
+        let report = |room| Report { room, max_delete_len_bytes: 100 };
+        let state = |disks: &Disks| (disks.rooms().full_member(), disks.max_delete_len_bytes(&[]));
         let mut disks = Disks::new(NodeId(1));
-        disks.on_measured(Some(9_000), false);
+        disks.on_measured(Some(9_000), Room::Ample);
+        assert!(!disks.on_report(Time(0), other, report(Room::Tight)));
+        assert_eq!(state(&disks), (None, Some(3_000)));
+
+        assert!(disks.on_report(Time(0), other, report(Room::Full)));
+        assert_eq!((state(&disks), disks.report()), ((Some(other), Some(100)), None));
+        assert_eq!(disks.max_delete_len_bytes(&[other]), Some(3_000));
         assert_eq!(
-            (disks.rooms().full_member(), disks.max_delete_len_bytes()),
-            (None, Some(3_000))
-        );
-        assert!(disks.on_report(Time(0), NodeId(2), 100));
-        assert_eq!(
-            (disks.rooms().full_member(), disks.max_delete_len_bytes(), disks.report()),
-            (Some(NodeId(2)), Some(100), None)
-        );
-        assert_eq!(
-            [100, 100, 1].map(|len_bytes| disks.admit_delete(len_bytes)),
+            [100, 100, 1].map(|len_bytes| disks.admit_delete(len_bytes, &[])),
             [true, true, false]
         );
-        disks.on_tick(Time(0) + OTHERS_TIMEOUT);
-        assert!(disks.rooms().full_member().is_none() && disks.admit_delete(1));
+
+        disks.on_tick(Time(0) + OTHERS_TIMEOUT, BTreeSet::new());
+        assert!(disks.rooms().full_member().is_none() && disks.admit_delete(1, &[]));
     }
 }

@@ -10,13 +10,13 @@
 //!
 //! **Invariant:** what the shards get is advice. No guarantee depends on it.
 
-use crate::disk::Disks;
+use crate::disk::{self, Disks};
 use crate::liveness::Liveness;
 use quorate_membership::failure_detector::{self, Detector, MemberState, PhiThreshold};
 use quorate_membership::{ClusterMetadata, KnownMembers};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::links::{Connection, Distances, LinkMonitor, Report};
-use quorate_node::{Input, PeerMessage, WallClocks};
+use quorate_node::{Input, PeerMessage, Rooms, WallClocks};
 use quorate_redis_data::UnixMs;
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,6 +98,7 @@ pub struct Advice {
     suspected: Arc<BTreeSet<NodeId>>,
     unreachable: Arc<BTreeSet<NodeId>>,
     distances: Arc<Distances>,
+    rooms: Arc<Rooms>,
 }
 
 /// The view that one node has of its peers.
@@ -181,12 +182,13 @@ impl Monitor {
             }
         }
 
-        self.disks.on_tick(now);
-        if let Some(max_delete_len_bytes) = self.disks.report() {
+        let silent = self.suspected();
+        self.disks.on_tick(now, silent);
+        if let Some(disk::Report { room, max_delete_len_bytes }) = self.disks.report() {
             for to in self.others() {
                 out.push(Effect::Send {
                     to,
-                    message: PeerMessage::LowDisk { max_delete_len_bytes },
+                    message: PeerMessage::LowDisk { room, max_delete_len_bytes },
                 });
             }
         }
@@ -244,8 +246,8 @@ impl Monitor {
                     out.push(Effect::Send { to: from, message });
                 }
             }
-            PeerMessage::LowDisk { max_delete_len_bytes } => {
-                if self.disks.on_report(now, from, max_delete_len_bytes) {
+            PeerMessage::LowDisk { room, max_delete_len_bytes } => {
+                if self.disks.on_report(now, from, disk::Report { room, max_delete_len_bytes }) {
                     out.push(Effect::DiskBecameLow { member: from });
                 }
             }
@@ -286,6 +288,9 @@ impl Monitor {
         }
         if let Some(members) = update(&mut advice.unreachable, self.links.unreachable()) {
             inputs.push(Input::Unreachable { members });
+        }
+        if let Some(rooms) = update(&mut advice.rooms, Rooms::clone(self.disks.rooms())) {
+            inputs.push(Input::Rooms { rooms });
         }
         for id in known.needed_removed() {
             inputs.push(Input::InformRemoved { group: DEFAULT_GROUP, id });
@@ -432,7 +437,7 @@ mod tests {
     #[test]
     fn a_low_disk_is_known_on_the_other_members() {
         let mut monitors = [1, 2].map(|id| monitor(id, None));
-        monitors[1].disks_mut().on_measured(Some(800), true);
+        monitors[1].disks_mut().on_measured(Some(800), quorate_node::Room::Full);
         run(2, &mut monitors);
         assert_eq!(monitors[0].disks().rooms().full_member(), Some(NodeId(2)));
     }

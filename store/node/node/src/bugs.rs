@@ -113,6 +113,9 @@ quorate_types::bugs! {
     // Room.
     ANY_FULL_NODE_COUNTS, "any-full-node-counts", "A full node stops the growth of shards that it does not keep.";
     FULL_REPLICA_IGNORED, "full-replica-ignored", "A shard grows although its replicas are full.";
+    FULL_REPLICA_NEVER_PAUSES, "full-replica-never-pauses", "A full replica takes the entries of a shard that continues to grow.";
+    FULL_LEADER_STAYS, "full-leader-stays", "A full leader does not hand over, although its shard continues to grow.";
+    SILENT_REPLICA_STANDS_IN, "silent-replica-stands-in", "A full replica pauses although the others have no quorum that responds.";
     // Workers.
     CONFIRMATION_HIDES_TERM, "confirmation-hides-term", "A shared confirmation of reads includes a group that has a newer term.";
     GROUP_NEVER_WAKES, "group-never-wakes", "Quiescent groups do not notice that the heartbeats of a peer have stopped.";

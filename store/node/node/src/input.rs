@@ -4,6 +4,7 @@ use crate::forced_recovery::Order;
 use crate::messages::peer::PeerMessage;
 use crate::messages::redis_messages::{Quorum, RedisRequest, RedisResponse, ToGroup, ToMachine};
 use crate::proximity::Distances;
+use crate::room::Rooms;
 use crate::staleness::Staleness;
 use quorate_consensus::raft::{
     Configuration, Contradiction, Entry, LogWrite, Retention, Role, SnapshotMeta, WriteId,
@@ -142,6 +143,8 @@ pub enum Input {
     /// seconds](crate::links::LinkMonitor::unreachable). Requests that cannot succeed without them
     /// are refused.
     Unreachable { members: Arc<BTreeSet<NodeId>> },
+    /// The room of the members. A full replica pauses if the others have clearly more.
+    Rooms { rooms: Arc<Rooms> },
     /// How far away the members are. This is advice: reads go to the nearest replica.
     Distances { members: Arc<Distances> },
     /// The node was [stalled](crate::StallDetector) for this long. This comes before the inputs
@@ -168,6 +171,7 @@ impl Input {
             | Input::Suspected { .. }
             | Input::Distances { .. }
             | Input::Unreachable { .. }
+            | Input::Rooms { .. }
             | Input::Stalled { .. }
             | Input::Tick { .. } => None,
             Input::Peer { group, .. }

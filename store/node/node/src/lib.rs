@@ -81,7 +81,7 @@ pub use quorate_redis_data::PAGE_TABLES;
 pub use replica::status::ReplicaStatus;
 pub use replica::{RecoveredReplica, Replica, ReplicaOptions};
 pub use restored::{RestoredRedis, RestoredRedisError};
-pub use room::{Growth, Rooms};
+pub use room::{Growth, Room, Rooms};
 pub use serving::{RequestKind, ServingState};
 pub use shard::Shard;
 pub use shard_worker::{OffloadedShard, ShardWorker};

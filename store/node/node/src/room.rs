@@ -1,65 +1,173 @@
 //! Decides whether a shard may grow, from the room of its replicas.
 //!
 //! **Problem:** each replica must store what its shard accepts. But a node that is full must not
-//! stop shards that it does not keep.
+//! do more harm than a dead one.
 //!
-//! **Idea:** every node learns which members are full, and [`Rooms::decide`] compares them with the
-//! replicas of one shard. The rule knows no sizes, so it does not depend on the kind of resource.
+//! **Idea:** every node learns the [`Room`] of all members, and [`Rooms::decide`] looks at the
+//! replicas of one shard. If a quorum of them has clearly more room, the full ones pause, and the
+//! shard continues without them. Otherwise, it keeps all copies, and refuses to grow. The rule
+//! knows no sizes, so it does not depend on the kind of resource.
 //!
-//! **Invariant:** a node without a replica has no say, not even the one that got the request.
+//! **Invariant:** a node without a replica has no say, not even the one that got the request. A
+//! shard grows only while all its full replicas pause.
 //!
 //! Source: ADR 68.
 
 use quorate_consensus::raft::Configuration;
-use quorate_types::{NodeId, bug};
-use std::collections::BTreeSet;
+use quorate_types::{NodeId, bug, layout};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Room is ample from this fraction (1/n) of the reserve above the reserve. The log that is kept
+/// for a paused replica stops at half of the reserve above it, so that log cannot end the pause.
+const MARGIN_SHARE: u64 = 4;
+/// A replica may catch up until only this fraction (1/n) of the reserve is left.
+const FLOOR_SHARE: u64 = 2;
+
+/// How much more data a node can take, from most to least.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Room {
+    /// Clearly more than its reserve.
+    #[default]
+    Ample,
+    /// Little more than its reserve. It is not full, but cannot stand in for a replica that is.
+    Tight,
+    /// Less than its reserve.
+    Full,
+    /// So little that it cannot catch up either.
+    Exhausted,
+}
+
+layout! {
+    enum Room: "room" {
+        1 = Ample,
+        2 = Tight,
+        3 = Full,
+        4 = Exhausted,
+    }
+}
+
+impl Room {
+    /// The room of a node on which this much of a resource is free.
+    #[must_use]
+    pub fn of(free_bytes: u64, reserve_bytes: u64) -> Room {
+        if free_bytes < reserve_bytes / FLOOR_SHARE {
+            Room::Exhausted
+        } else if free_bytes < reserve_bytes {
+            Room::Full
+        } else if free_bytes - reserve_bytes < reserve_bytes / MARGIN_SHARE {
+            Room::Tight
+        } else {
+            Room::Ample
+        }
+    }
+
+    /// Whether less than the reserve is free.
+    #[must_use]
+    pub fn is_full(self) -> bool {
+        self >= Room::Full
+    }
+}
 
 /// The room of the members, as one node knows it. It is advice: no guarantee depends on it.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Rooms {
-    /// The members that have only their reserve left.
-    pub full: BTreeSet<NodeId>,
+    /// The members whose room is not ample.
+    pub limited: BTreeMap<NodeId, Room>,
+    /// The members that do not respond. Their room helps no shard.
+    pub silent: BTreeSet<NodeId>,
 }
 
 /// Whether a shard accepts writes that add data. It always accepts the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Growth {
     Admitted,
-    /// This replica is full.
+    /// This replica is full, and the shard cannot continue without it.
     Refused(NodeId),
 }
 
 impl Rooms {
+    #[must_use]
+    pub fn of(&self, id: NodeId) -> Room {
+        self.limited.get(&id).copied().unwrap_or_default()
+    }
+
+    fn full_members(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.limited.iter().filter(|(_, room)| room.is_full()).map(|(id, _)| *id)
+    }
+
     /// Any member that is full.
     #[must_use]
     pub fn full_member(&self) -> Option<NodeId> {
-        self.full.first().copied()
+        self.full_members().next()
     }
 
     /// Decides for a shard with these replicas. Learners count, because they store all data.
+    /// Replicas without a leader cannot pause.
     #[must_use]
-    pub fn decide(&self, replicas: &Configuration) -> Growth {
-        let mut full = self.full.iter().copied().find(|id| replicas.contains(*id));
+    pub fn decide(&self, replicas: &Configuration, has_leader: bool) -> Growth {
+        let mut full = self.full_members().find(|id| replicas.contains(*id));
         bug!(ANY_FULL_NODE_COUNTS, full = self.full_member());
         bug!(FULL_REPLICA_IGNORED, full = None);
-        full.map_or(Growth::Admitted, Growth::Refused)
+
+        match full {
+            Some(id) if !(has_leader && self.has_ample_quorum(replicas)) => Growth::Refused(id),
+            _ => Growth::Admitted,
+        }
+    }
+
+    /// Whether a Raft group with these replicas continues without this one.
+    #[must_use]
+    pub fn pauses(&self, replicas: &Configuration, id: NodeId) -> bool {
+        self.of(id).is_full() && replicas.contains(id) && self.has_ample_quorum(replicas)
+    }
+
+    pub(crate) fn has_ample_quorum(&self, replicas: &Configuration) -> bool {
+        replicas.has_quorum(|id| self.can_stand_in(id))
+    }
+
+    /// Whether this member can do the work of a full one.
+    pub(crate) fn can_stand_in(&self, id: NodeId) -> bool {
+        bug!(SILENT_REPLICA_STANDS_IN, return self.of(id) == Room::Ample);
+        self.of(id) == Room::Ample && !self.silent.contains(&id)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Configuration, Growth, NodeId, Rooms};
+    use super::Room::{Ample, Exhausted, Full, Tight};
+    use super::{Configuration, Growth, NodeId, Room, Rooms};
 
     #[test]
-    fn only_replicas_stop_a_shard() {
-        let replicas = Configuration::new(vec![NodeId(2)], Vec::new(), vec![NodeId(3)]);
-        let check = |full: &[u64], expect| {
-            let rooms = Rooms { full: full.iter().copied().map(NodeId).collect() };
-            assert_eq!(rooms.decide(&replicas), expect, "{full:?}");
+    fn the_room_follows_from_the_reserve() {
+        let rooms = [49, 50, 99, 100, 124, 125].map(|free_bytes| Room::of(free_bytes, 100));
+        assert_eq!(rooms, [Exhausted, Full, Full, Tight, Tight, Ample]);
+        assert_eq!((Room::of(0, 0), Room::of(1 << 40, u64::MAX)), (Ample, Exhausted));
+    }
+
+    /// The nodes 1 to 3 vote, 4 is a learner, and 5 has no replica.
+    #[test]
+    fn a_shard_grows_if_an_ample_quorum_can_do_without_its_full_replicas() {
+        let voters = [1, 2, 3].map(NodeId).into();
+        let replicas = Configuration::new(voters, Vec::new(), vec![NodeId(4)]);
+        let check = |all: [Room; 5], silent: &[u64], refused_by: Option<u64>, paused: &[u64]| {
+            let limited = (1..).map(NodeId).zip(all).filter(|(_, room)| *room != Ample).collect();
+            let rooms = Rooms { limited, silent: silent.iter().copied().map(NodeId).collect() };
+            let expect = refused_by.map(NodeId).map_or(Growth::Admitted, Growth::Refused);
+            assert_eq!(rooms.decide(&replicas, true), expect, "{all:?}");
+
+            let pausing: Vec<u64> =
+                (1..=5).filter(|id| rooms.pauses(&replicas, NodeId(*id))).collect();
+            assert_eq!(pausing, paused, "{all:?}");
+
+            let has_full_replica = all[..4].iter().any(|room| room.is_full());
+            assert_eq!(rooms.decide(&replicas, false) != Growth::Admitted, has_full_replica);
         };
-        check(&[], Growth::Admitted);
-        check(&[1, 4], Growth::Admitted);
-        check(&[1, 2], Growth::Refused(NodeId(2)));
-        check(&[3], Growth::Refused(NodeId(3)));
+
+        check([Tight, Tight, Tight, Tight, Exhausted], &[], None, &[]);
+        check([Ample, Full, Ample, Exhausted, Full], &[], None, &[2, 4]);
+        check([Tight, Full, Ample, Ample, Ample], &[], Some(2), &[]);
+        check([Ample, Full, Full, Ample, Ample], &[], Some(2), &[]);
+        check([Ample, Full, Ample, Ample, Ample], &[3], Some(2), &[]);
+        check([Tight, Tight, Ample, Full, Ample], &[], Some(4), &[]);
     }
 }

@@ -158,7 +158,7 @@ impl Hosted {
         let (Shard::Raft(group), Some(heartbeats)) = (&mut self.shard, &shared.heartbeats) else {
             return;
         };
-        if group.id() == DEFAULT_GROUP || !group.raft.is_election_due(now) {
+        if group.id() == DEFAULT_GROUP || group.is_paused() || !group.raft.is_election_due(now) {
             return;
         }
 

@@ -11,7 +11,7 @@ use crate::world::clients::requests::FIRST_LINK_PROBE;
 use crate::world::{MS, World};
 use quorate_consensus::raft::Configuration;
 use quorate_node::{Group, Growth, ShardStatus};
-use quorate_types::{NodeId, Time};
+use quorate_types::{GroupId, LogIndex, NodeId, Time};
 
 /// All nodes have noticed the last fault after this time, and all shards have leaders again.
 const SETTLED_MS: u64 = 4_000;
@@ -54,15 +54,49 @@ impl World {
 
         let up: Vec<NodeId> =
             self.hosts.ids().into_iter().filter(|id| self.hosts.is_up(*id)).collect();
-        let checked = up.iter().try_for_each(|id| self.check_decisions(*id));
-        if let Err(description) = checked.and_then(|()| self.check_requests(begins_at, &up)) {
+        if let Err(description) = self.check_shards(begins_at, &up) {
             self.env.report_violation(Invariant::Room, description);
         }
     }
 
+    fn check_shards(&mut self, begins_at: Time, up: &[NodeId]) -> Result<(), String> {
+        up.iter().try_for_each(|id| self.check_decisions(*id))?;
+
+        let before = self.spared_replicas(up);
+        let mut serving = up.to_vec();
+        serving.retain(|id| before.iter().all(|(spared, ..)| spared != id));
+        self.check_requests(begins_at, &serving, up)?;
+
+        match self.spared_replicas(up).iter().find(|replica| !before.contains(replica)) {
+            Some((id, group, _)) => {
+                Err(format!("Node {id} is full, but takes entries of shard {group}, which grows."))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a Raft group has a quorum without its full replicas.
+    fn can_spare_full(&self, replicas: &Configuration) -> bool {
+        replicas.has_quorum(|id| self.hosts.is_up(id) && !self.is_full(id))
+    }
+
+    /// The replicas that must pause, each with the end of its log.
+    fn spared_replicas(&self, up: &[NodeId]) -> Vec<(NodeId, GroupId, LogIndex)> {
+        let full = up.iter().filter(|id| self.is_full(**id));
+        let groups = full
+            .filter_map(|id| self.hosts.running(*id))
+            .flat_map(|running| running.workers.groups());
+        let is_spared = |group: &&Group| {
+            let replicas = group.raft().configuration();
+            replicas.contains(group.raft().id()) && self.can_spare_full(replicas)
+        };
+        let position = |group: &Group| (group.raft().id(), group.id(), group.raft().last_index());
+        groups.filter(is_spared).map(position).collect()
+    }
+
     /// Whether a node runs on a low disk.
     fn is_full(&self, id: NodeId) -> bool {
-        self.hosts.is_up(id) && self.hosts[&id].disk.is_low()
+        self.hosts.is_up(id) && self.hosts[&id].disk.room().is_full()
     }
 
     /// The real replicas of a shard, of which a node has this status.
@@ -85,10 +119,12 @@ impl World {
         for status in groups.chain(running.workers.replicas().map(ShardStatus::of_replica)) {
             let replicas = self.real_replicas(&status)?;
             let full: Vec<NodeId> = replicas.members().filter(|id| self.is_full(*id)).collect();
-            let growth = rooms.decide(&status.members);
+            let has_leader = status.role.is_some();
+            let may_grow = full.is_empty() || has_leader && self.can_spare_full(&replicas);
+            let growth = rooms.decide(&status.members, has_leader);
             let is_right = match growth {
-                Growth::Admitted => full.is_empty(),
-                Growth::Refused(named) => full.contains(&named),
+                Growth::Admitted => may_grow,
+                Growth::Refused(named) => !may_grow && full.contains(&named),
             };
             if !is_right {
                 return Err(format!(
@@ -100,9 +136,15 @@ impl World {
         Ok(())
     }
 
-    fn check_requests(&mut self, begins_at: Time, up: &[NodeId]) -> Result<(), String> {
+    /// Checks that the `serving` nodes respond to a write and a read for each shard.
+    fn check_requests(
+        &mut self,
+        begins_at: Time,
+        serving: &[NodeId],
+        up: &[NodeId],
+    ) -> Result<(), String> {
         let mut next = FIRST_LINK_PROBE;
-        let sent: Vec<_> = up.iter().map(|id| (*id, self.probe(*id, up, &mut next))).collect();
+        let sent: Vec<_> = serving.iter().map(|id| (*id, self.probe(*id, up, &mut next))).collect();
         self.run_until(Time(begins_at.0 + RESPONSE_MS * MS));
 
         for (id, requests) in sent {

@@ -6,9 +6,11 @@
 use crate::config::StorageOptions;
 use crate::observe::peer_monitor::PeerMonitor;
 use quorate_control::disk::Disks;
+use quorate_node::Room;
 use quorate_storage::{DataDir, FreeSpace, RetentionLimits};
-use quorate_types::Lock;
+use quorate_types::{Lock, NodeId};
 use rustix::fs::{FallocateFlags, fallocate};
+use std::cmp::Reverse;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -53,7 +55,7 @@ impl DiskSpace {
 
     /// Whether the disk of this node had less free space than the reserve at the last check.
     pub fn is_low_here(&self) -> bool {
-        self.disks(|disks| disks.report()).is_some()
+        self.disks(|disks| disks.is_low_here())
     }
 
     /// The fullest disk at the last check. `None` without a disk.
@@ -62,8 +64,8 @@ impl DiskSpace {
     }
 
     /// As [`Disks::max_delete_len_bytes`].
-    pub fn max_delete_len_bytes(&self) -> Option<u64> {
-        self.disks(|disks| disks.max_delete_len_bytes())
+    pub fn max_delete_len_bytes(&self, paused: &[NodeId]) -> Option<u64> {
+        self.disks(|disks| disks.max_delete_len_bytes(paused))
     }
 
     /// Whether the tables must be flushed soon, so that the free space reflects recent deletes.
@@ -74,8 +76,8 @@ impl DiskSpace {
     }
 
     /// As [`Disks::admit_delete`].
-    pub fn admit_delete(&self, len_bytes: u64) -> bool {
-        self.disks(|disks| disks.admit_delete(len_bytes))
+    pub fn admit_delete(&self, len_bytes: u64, paused: &[NodeId]) -> bool {
+        self.disks(|disks| disks.admit_delete(len_bytes, paused))
     }
 
     /// The tables were flushed, so the free space now reflects all earlier deletes.
@@ -101,25 +103,27 @@ impl DiskSpace {
         let measure =
             |part: PathBuf| Some((FreeSpace::of(&part, self.options.reserve_bytes)?, part));
         let parts = DataDir::parts(data_dir).into_iter().filter_map(measure);
-        let fullest = parts.min_by_key(|(free, _)| (!free.is_low(), free.len_bytes));
+        let room_of = |free: &FreeSpace| Room::of(free.len_bytes, free.reserve_len_bytes);
+        let fullest = parts.min_by_key(|(free, _)| (Reverse(room_of(free)), free.len_bytes));
         *self.free.hold() = fullest.as_ref().map(|(free, _)| *free);
 
         let free_bytes = fullest.as_ref().map(|(free, _)| free.len_bytes);
-        let low = fullest.filter(|(free, _)| free.is_low());
+        let room = fullest.as_ref().map_or(Room::Ample, |(free, _)| room_of(free));
+        let low = fullest.filter(|_| room.is_full());
         let was_low = self.disks(|disks| {
-            let was_low = disks.report().is_some();
-            disks.on_measured(free_bytes, low.is_some());
+            let was_low = disks.is_low_here();
+            disks.on_measured(free_bytes, room);
             was_low
         });
 
         match (was_low, low) {
             (false, Some((_, part))) => tracing::error!(
                 path = %part.display(),
-                "the disk is almost full: the shards of this node reject writes that add data until you delete \
-                 keys and compact, or free disk space"
+                "the disk is almost full: each replica pauses, or its shard rejects writes that add data, until \
+                 you free disk space"
             ),
             (true, None) => {
-                tracing::info!("enough disk space is free again: all writes are accepted");
+                tracing::info!("more than the reserve is free on the disk again");
             }
             _ => {}
         }
@@ -191,8 +195,8 @@ mod tests {
             space.adjust_ballast();
             assert_eq!((space.monitor.rooms().is_some(), space.is_low_here()), (is_low, is_low));
             assert!(
-                space.max_delete_len_bytes() < Some(u64::MAX / 3)
-                    && space.max_delete_len_bytes() > Some(0)
+                space.max_delete_len_bytes(&[]) < Some(u64::MAX / 3)
+                    && space.max_delete_len_bytes(&[]) > Some(0)
             );
             assert_eq!(dir.path().join(BALLAST_FILE).exists(), has_ballast);
         };

@@ -705,7 +705,7 @@ impl Executor {
                 let member = self.node.peer_directory.name_of(member);
                 tracing::error!(
                     member,
-                    "the disk of a member is almost full: its shards reject writes that add data"
+                    "the disk of a member is almost full: each shard continues without it, or rejects writes that add data"
                 );
             }
         }
@@ -821,6 +821,9 @@ struct Round {
 fn publish_shard(shared: &GroupShared, shard: &Shard, node: &HandleInner) {
     if let Some(replica) = shard.replica() {
         shared.update_from_replica(replica);
+    }
+    if let Some(default) = shard.raft_group().filter(|group| group.id() == DEFAULT_GROUP) {
+        node.shared.set_paused(default.is_paused());
     }
     publish_status(shared, shard.status(), &node.peer_directory);
 }

@@ -296,6 +296,7 @@ impl Keyspace {
     ) -> Result<WriteResult, RequestFailure> {
         let shard = self.first_shard();
         self.check_serving(shard)?;
+        self.check_not_paused(shard)?;
         shard.group.declaration.load().admit(&mut envelope)?;
 
         // The id of the proposal contains the number of the waiter, so the apply thread finds it.
@@ -368,6 +369,8 @@ impl Keyspace {
         max_staleness: Duration,
         options: RequestOptions,
     ) -> Result<(), RequestFailure> {
+        self.check_not_paused(shard)?;
+
         let traced = self.begin_step(options);
         let deadline = self.deadline(options);
         let (waiting, completion) = self.node.shared.waiters.register();

@@ -313,18 +313,11 @@ impl Handle {
         self.inner.shared.disk_space.is_low_here()
     }
 
-    /// The maximum size of values that one delete may remove with the free disk space. `None`: no
-    /// limit.
+    /// Whether this node is full, and the default keyspace continues without it. Then it refuses
+    /// the requests that need a leader.
     #[must_use]
-    pub fn max_delete_len_bytes(&self) -> Option<u64> {
-        self.inner.shared.disk_space.max_delete_len_bytes()
-    }
-
-    /// Counts a delete of values of this size. Returns false if a disk is almost full, and the
-    /// delete must wait a moment for earlier ones.
-    #[must_use]
-    pub fn admit_delete(&self, len_bytes: u64) -> bool {
-        self.inner.shared.disk_space.admit_delete(len_bytes)
+    pub fn is_paused(&self) -> bool {
+        self.inner.shared.is_paused()
     }
 
     /// The maximum size of a keyspace with etcd keys that declares none.

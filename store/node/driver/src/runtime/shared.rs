@@ -348,6 +348,7 @@ pub struct NodeShared {
     /// Why the node stopped serving requests, if it has.
     pub failure: watch::Sender<Option<NodeFailure>>,
     is_leaving: AtomicBool,
+    is_paused: AtomicBool,
     has_log_failed: AtomicBool,
     /// Bytes appended to the write-ahead log since the start.
     pub log_len_bytes: AtomicU64,
@@ -397,6 +398,22 @@ impl NodeShared {
         }
     }
 
+    /// Whether the replica of the default keyspace pauses, because this node is full.
+    pub fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`NodeShared::is_paused`], and logs a change.
+    pub fn set_paused(&self, is_paused: bool) {
+        match (self.is_paused.swap(is_paused, Ordering::Relaxed), is_paused) {
+            (false, true) => tracing::warn!(
+                "this node pauses, because its disk is almost full: its clients must use other nodes"
+            ),
+            (true, false) => tracing::info!("this node resumes"),
+            _ => {}
+        }
+    }
+
     /// `seeds` must differ at each start of a node.
     pub fn new(config: &NodeConfig, me: NodeId, clock: Clock, seeds: &mut Rng) -> NodeShared {
         let monitor =
@@ -405,6 +422,7 @@ impl NodeShared {
             waiters: Waiters::new(seeds.next_u64()),
             failure: watch::Sender::new(None),
             is_leaving: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
             has_log_failed: AtomicBool::new(false),
             log_len_bytes: AtomicU64::new(0),
             log_written_bytes: AtomicU64::new(0),

@@ -11,6 +11,7 @@
 //! | `checkpoint` | the state hashes that replicas compare |
 //! | `handover` | the reasons why another member should lead |
 //! | `reachability` | the members that are unreachable or lost |
+//! | `pause` | whether this replica takes no entries, because it is full |
 //! | `non_members` | announcements to the nodes that have no copy |
 //! | `split` | the steps of a split |
 //! | `quiescence` | the claims that replace the heartbeats of an idle group |
@@ -27,6 +28,7 @@ mod log;
 mod machine_link;
 mod nearby_reads;
 pub(crate) mod non_members;
+mod pause;
 mod pending;
 mod quiescence;
 mod reachability;
@@ -48,6 +50,7 @@ use crate::input::{
 use crate::messages::peer::PeerMessage;
 use crate::messages::redis_messages::{ToGroup, ToMachine};
 use crate::messages::worker::{Claim, ROUND_MAX, ReadRound, Topic};
+use crate::room::Rooms;
 use crate::status::{Damage, ShardStatus};
 use crate::workers::heartbeats::{Heard, Heartbeats};
 use checkpoint::Checkpoints;
@@ -57,6 +60,7 @@ use handover::Handover;
 use log::LogWriter;
 use machine_link::MachineLink;
 use non_members::NonMembers;
+use pause::Pause;
 use quiescence::Quiescence;
 use quorate_consensus::raft::{
     self, Body, Config, Configuration, Contradiction, Message, Proposal, ProposalId, Raft,
@@ -87,6 +91,7 @@ pub struct Group {
     reconciler: MembershipReconciler,
     handover: Handover,
     reachability: Reachability,
+    pause: Pause,
     non_members: NonMembers,
     splits: Splits,
     quiescence: Quiescence,
@@ -112,6 +117,7 @@ impl Group {
             reconciler: MembershipReconciler::default(),
             handover: Handover::default(),
             reachability: Reachability::default(),
+            pause: Pause::default(),
             non_members: NonMembers::new(id),
             splits: Splits::new(id),
             quiescence: Quiescence::new(id),
@@ -234,8 +240,14 @@ impl Group {
         self.quiescence.is_quiescent(topic)
     }
 
+    /// Whether this replica takes no entries, because its node is full.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.pause.is_paused(&self.raft)
+    }
+
     fn is_cut_off(&self) -> bool {
-        self.reachability.is_cut_off(&self.raft, &self.non_members)
+        self.is_paused() || self.reachability.is_cut_off(&self.raft, &self.non_members)
     }
 
     /// Whether this node leads, and its machine has applied all entries of earlier leaders.
@@ -326,11 +338,19 @@ impl Group {
                 self.reachability.set_unreachable(members);
                 self.submit(now, out);
             }
+            Input::Rooms { rooms } => self.on_rooms(now, rooms, out),
             Input::Stalled { duration } => {
                 self.raft_step(now, raft::Input::Stalled { duration }, out);
             }
             Input::Tick { .. } => self.on_tick(now, out),
         }
+    }
+
+    fn on_rooms(&mut self, now: Time, rooms: Arc<Rooms>, out: &mut Vec<Effect>) {
+        self.pause.set_room(rooms.of(self.raft.id()));
+        self.pause.update(&rooms, &self.raft);
+        self.reachability.set_rooms(rooms);
+        self.submit(now, out);
     }
 
     fn on_requests(
@@ -407,6 +427,7 @@ impl Group {
         let mut effects = std::mem::take(&mut self.scratch);
         self.raft.step(now, input, &mut effects);
         self.machine.update_sole_leader(&self.raft);
+        self.pause.update(self.reachability.rooms(), &self.raft);
 
         let mut leader_changed = false;
         for effect in effects.drain(..) {
@@ -438,6 +459,11 @@ impl Group {
                 self.handover.on_written(now, write, log.hard_state.is_some());
                 self.log.append(now, &self.raft, write, log, then, out);
             }
+            // The transport drops these for a dead member. Heartbeats show when it has resumed.
+            raft::Effect::Send {
+                to,
+                message: Message { body: Body::Append { .. } | Body::SnapshotChunk { .. }, .. },
+            } if self.reachability.has_paused(&self.raft, to) => {}
             raft::Effect::Send { to, message } => {
                 out.push(Effect::Send { to, group, message: PeerMessage::Raft(message) });
             }
@@ -627,12 +653,20 @@ impl Group {
     }
 
     fn on_tick(&mut self, now: Time, out: &mut Vec<Effect>) {
+        if self.is_paused() && self.raft.is_election_due(now) {
+            self.raft.skip_election(now);
+        }
         self.raft_step(now, raft::Input::Tick, out);
         self.log.record_commit(now, &self.raft, self.disk_failed, out);
 
         self.reconcile_members(now, out);
         self.splits.advance(now, self.is_established_leader(), out);
-        if let Some(to) = self.handover.successor(now, &self.raft) {
+        let successor = if self.pause.is_due() {
+            self.pause.successor(now, self.reachability.rooms(), &self.raft)
+        } else {
+            self.handover.successor(now, &self.raft)
+        };
+        if let Some(to) = successor {
             self.raft_step(now, raft::Input::TransferLeadership { to }, out);
         }
 
@@ -674,6 +708,9 @@ impl Group {
         }
         if invalid_messages::is_late(now, sent_at, &message) {
             coverage_points::REQUEST_LATE.reach();
+            return;
+        }
+        if self.pause.ignores(&self.raft, &message.body) {
             return;
         }
 
@@ -889,7 +926,10 @@ impl Group {
     /// Call this after each step.
     pub(crate) fn finish_step(&mut self, now: Time, heartbeats: &mut [Heartbeats; 2]) {
         for topic in Topic::ALL {
+            // A claim would tell the leader that this replica takes part.
+            let may_claim = topic == Topic::Leaders || !self.pause.is_due();
             let claim = self.quiescence.possible_claim(now, topic, &self.raft, &self.non_members);
+            let claim = claim.filter(|_| may_claim);
             let has_changed = claim != self.quiescence.claim(topic);
             if has_changed {
                 self.set_claim(topic, claim, heartbeats);
@@ -918,6 +958,7 @@ impl Group {
             return;
         };
         match topic {
+            Topic::Replication if self.is_paused() => {}
             Topic::Replication => self.raft.on_heard(now, from, claim.term, at),
             Topic::Leaders => self.non_members.on_heard(from, claim.term, at),
         }
@@ -943,7 +984,8 @@ impl Group {
     /// heartbeat.
     pub(crate) fn confirm(&mut self, now: Time, from: NodeId, round: ReadRound) -> bool {
         let mut confirms = self.raft.only_confirms(from, round.term, round.commit)
-            && !self.reachability.is_lost(from);
+            && !self.reachability.is_lost(from)
+            && !self.is_paused();
         reach!("worker: a former leader asked to confirm a read", if round.term < self.raft.term());
         bug!(CONFIRMATION_HIDES_TERM, confirms |= round.term < self.raft.term());
         if confirms {

@@ -101,8 +101,8 @@ impl Quiescence {
             .then(|| Claim { term: raft.term(), state: raft.last_index().0 })
     }
 
-    /// Decides whether the group is quiescent. A leader ignores dead members, if the others are a
-    /// quorum.
+    /// Decides whether the group is quiescent. A leader ignores dead and paused members, if the
+    /// others are a quorum.
     pub fn review(
         &mut self,
         now: Time,
@@ -130,7 +130,9 @@ impl Quiescence {
             (Topic::Leaders, true) => partners
                 .all(|id| agrees(id) || heard(id).is_none() && !non_members.is_active(now, id)),
             (Topic::Replication, true) => {
-                let is_dead = |id| heard(id).is_none() && !raft.is_active(id);
+                let is_dead = |id| {
+                    heard(id).is_none() && !raft.is_active(id) || reachability.has_paused(raft, id)
+                };
                 partners.all(|id| agrees(id) && raft.has_replicated_to(id) || is_dead(id))
                     && raft.configuration().has_quorum(|id| id == raft.id() || agrees(id))
             }

@@ -8,6 +8,7 @@
 //! **Invariant:** a write is refused only if no leader can have it. A lost member stays lost.
 
 use super::non_members::NonMembers;
+use crate::room::Rooms;
 use quorate_consensus::raft::Raft;
 use quorate_types::NodeId;
 use std::collections::BTreeSet;
@@ -19,6 +20,7 @@ pub(super) struct Reachability {
     unreachable: Arc<BTreeSet<NodeId>>,
     /// Their messages are ignored, also those that the transport has already accepted.
     lost: BTreeSet<NodeId>,
+    rooms: Arc<Rooms>,
 }
 
 impl Reachability {
@@ -28,6 +30,19 @@ impl Reachability {
 
     pub fn is_reached(&self, id: NodeId) -> bool {
         !self.unreachable.contains(&id)
+    }
+
+    pub fn set_rooms(&mut self, rooms: Arc<Rooms>) {
+        self.rooms = rooms;
+    }
+
+    pub fn rooms(&self) -> &Rooms {
+        &self.rooms
+    }
+
+    /// Whether a member ignores this leader, because it is full. Its node still responds.
+    pub fn has_paused(&self, raft: &Raft, id: NodeId) -> bool {
+        self.rooms.pauses(raft.configuration(), id) && !raft.is_active(id)
     }
 
     /// Adds removed members whose messages no node accepts.

@@ -139,7 +139,8 @@ impl Group {
             RedisMessage::StaleRead { number, max_staleness, read } => {
                 let read = received(Origin::Member(from, number), sent_at, max_staleness, *read);
                 // After a refusal, the sender passes the read to the leader.
-                if may_be_stale(&read) && !self.disk_failed && !self.checkpoints.has_diverged() {
+                let is_stuck = self.disk_failed || self.is_paused();
+                if may_be_stale(&read) && !is_stuck && !self.checkpoints.has_diverged() {
                     out.push(Effect::Redis {
                         group: self.id,
                         message: ToMachine::Execute { requests: vec![read] },

@@ -231,7 +231,7 @@ mod tests {
         detours.keep(
             at(500),
             PEER,
-            &PeerMessage::LowDisk { max_delete_len_bytes: 0 },
+            &PeerMessage::LowDisk { room: crate::Room::Full, max_delete_len_bytes: 0 },
             b"not needed",
             true,
         );

@@ -5,6 +5,7 @@ use crate::messages::link_report::Report;
 use crate::messages::priority::Priority;
 use crate::messages::redis_messages::RedisMessage;
 use crate::messages::worker::{WorkerId, WorkerMessage};
+use crate::room::Room;
 use quorate_consensus::raft;
 use quorate_leaderless as leaderless;
 use quorate_membership::ClusterVersion;
@@ -39,8 +40,9 @@ pub enum PeerMessage {
     Probe(failure_detector::Message),
     /// Between the clients of publish/subscribe. No shard handles it.
     PubSub(pubsub::PeerMessage),
-    /// The sender's disk is almost full. No shard handles it.
+    /// The sender's disk is full, or nearly so. No shard handles it.
     LowDisk {
+        room: Room,
         /// How many bytes of values one delete may remove.
         max_delete_len_bytes: u64,
     },
@@ -227,7 +229,7 @@ layout! {
         4 = Leaderless(message),
         5 = Probe(message),
         6 = PubSub(message as pubsub_message),
-        7 = LowDisk { max_delete_len_bytes },
+        7 = LowDisk { room, max_delete_len_bytes },
         8 = WallClock { unix as unix_ms, wants_reply },
         9 = Monitoring { body as rest },
         10 = Links(report),

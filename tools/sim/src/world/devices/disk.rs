@@ -5,6 +5,7 @@
 
 use crate::scenario::Wiped;
 use crate::world::devices::damaged_tables::DamagedEngine;
+use quorate_node::Room;
 use quorate_storage::FaultyDisk;
 use quorate_storage::disk::Survivors;
 use quorate_table::LaggingEngine;
@@ -109,10 +110,13 @@ impl HostDisk {
         self.full > 0
     }
 
-    /// Whether less than the reserve is free.
     #[must_use]
-    pub fn is_low(&self) -> bool {
-        self.low > 0 || self.is_full()
+    pub fn room(&self) -> Room {
+        match self.low {
+            _ if self.is_full() => Room::Exhausted,
+            0 => Room::Ample,
+            _ => Room::Full,
+        }
     }
 
     #[must_use]

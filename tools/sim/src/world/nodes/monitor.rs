@@ -29,7 +29,7 @@ impl World {
     pub(crate) fn poll_monitor(&mut self, id: NodeId) {
         let connections = self.connections(id);
         let (running, disk) = self.hosts[&id].up_with_disk();
-        running.monitor.disks_mut().on_measured(None, disk.is_low());
+        running.monitor.disks_mut().on_measured(None, disk.room());
         let metadata = running.known.list().clone();
         self.step_monitor(id, |monitor, now, unix, out| {
             monitor.poll(now, unix, &metadata, &connections, out);

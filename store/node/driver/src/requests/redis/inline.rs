@@ -85,7 +85,10 @@ impl Keyspace {
         // During a reload, requests and cancellations go through the group, and this request must
         // not overtake them. If the shard does not serve, the router reports that.
         let shard = &self.hosted.shards[shortcut.shard];
-        if shard.group.is_reloading() || self.check_serving(shard).is_err() {
+        if shard.group.is_reloading()
+            || self.check_serving(shard).is_err()
+            || self.check_not_paused(shard).is_err()
+        {
             return Err(Progress::NeedsRouter);
         }
 

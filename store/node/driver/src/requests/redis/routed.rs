@@ -236,6 +236,7 @@ impl Keyspace {
         let ShardCall { id, shard: number, body, range_end, deadline, seen, max_staleness } = call;
         let shard = &self.hosted.shards[number];
         self.check_serving(shard)?;
+        self.check_not_paused(shard)?;
 
         if let ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } = &body
         {
