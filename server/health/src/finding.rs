@@ -34,6 +34,7 @@ quorate_types::named! {
         ClientPortUnreachable = "client-port-unreachable",
         MemberNeverStarted = "member-never-started",
         MemberReplaced = "member-replaced",
+        NodeRebuilt = "node-rebuilt",
         LinkBroken = "link-broken",
         LinkLossy = "link-lossy",
         DiskAlmostFull = "disk-almost-full",

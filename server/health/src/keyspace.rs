@@ -234,6 +234,11 @@ impl<'a> Shard<'a> {
         voters.iter().chain(leaving).chain(learners).map(String::as_str)
     }
 
+    /// Whether this node counts toward a quorum.
+    pub fn has_voter(&self, node: &str) -> bool {
+        self.quorums.iter().flat_map(|quorum| quorum.nodes).any(|voter| voter == node)
+    }
+
     pub fn followers(&self) -> &'a [FollowerStatus] {
         self.newest.replica.as_ref().map_or(&[], |replica| &replica.followers)
     }

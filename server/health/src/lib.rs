@@ -25,6 +25,7 @@ mod reader;
 mod readiness;
 mod rules;
 pub mod status;
+mod stopping;
 #[cfg(test)]
 mod tests;
 pub mod text;
@@ -39,4 +40,5 @@ pub use health::{Health, KeyspaceHealth, NodeHealth, NodeState, ShardHealth, Tol
 pub use reader::Reader;
 pub use readiness::lagging_shards;
 pub use status::NodeStatus;
+pub use stopping::{StopObstacle, stop_obstacle};
 pub use tracker::{Change, Counters, KeyspaceCounters, Tracker};

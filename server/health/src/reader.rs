@@ -143,7 +143,7 @@ fn visible_event(event: &Event, names: &BTreeSet<String>) -> Option<Event> {
     let keyspaces: Vec<String> =
         event.keyspaces.iter().filter(|name| names.contains(*name)).cloned().collect();
     let is_visible = match event.kind {
-        EventKind::Start | EventKind::Crash => true,
+        EventKind::Start | EventKind::Crash | EventKind::Rejoin => true,
         // Its text names no keyspace.
         EventKind::Election => !keyspaces.is_empty(),
         EventKind::Problem | EventKind::Resolved | EventKind::Job => {

@@ -140,6 +140,8 @@ quorate_types::named! {
         Start = "start",
         /// A start after a run that did not shut down cleanly.
         Crash = "crash",
+        /// A node has lost its data, and has got a new member id.
+        Rejoin = "rejoin",
         Election = "election",
         /// A finding above a note has begun.
         Problem = "problem",
@@ -226,7 +228,8 @@ pub struct MemberStatus {
     pub is_dead: bool,
     /// Its disk is lost, and a new member has taken its place.
     pub is_replaced: bool,
-    /// It is replaced, and stays a member because it may have had the only copy of a write.
+    /// It is replaced, and stays a member because it may have had the only copy of a write. Only
+    /// the leader of the default keyspace knows it.
     pub needs_removal: bool,
     /// Only the leader of the default keyspace knows it.
     pub repair_withheld: Option<RepairWithheld>,

@@ -76,6 +76,8 @@ pub struct Tracker {
     cut_off_ms: Option<u64>,
     /// The last uptime at which each member was down or shut down, for [`STARTING_MS`].
     absences: BTreeMap<String, u64>,
+    /// The names of the members that had started at the last observation, by their ids.
+    members: BTreeMap<String, String>,
     /// Each one has a start.
     findings: Vec<Finding>,
     /// Oldest first.
@@ -119,6 +121,7 @@ impl Tracker {
     /// findings have changed that this node can see by itself.
     pub fn observe(&mut self, status: &mut NodeStatus, counters: Counters) -> Vec<Change> {
         self.record(status, counters);
+        self.record_rejoins(status);
         let is_restarting = status.uptime_ms < STARTING_MS || !self.absences.is_empty();
         if let Some(election) = self.last_minute.observe(status, is_restarting) {
             events::add(&mut self.events, election);
@@ -153,6 +156,32 @@ impl Tracker {
         self.add_events(status.unix_s, &changes);
         status.onsets = self.onsets();
         changes
+    }
+
+    /// A node that loses its disk also loses its events, so its peers record that.
+    fn record_rejoins(&mut self, status: &NodeStatus) {
+        // Without a catalog, the ids follow from the settings, which know of no earlier rejoin.
+        if status.catalog_version == 0 {
+            return;
+        }
+
+        let started = status.members.iter().filter(|member| member.has_started);
+        let members = started.map(|member| (member.id.clone(), member.name.clone())).collect();
+        let before = std::mem::replace(&mut self.members, members);
+
+        for (id, name) in &self.members {
+            // A disk that returns has an id that was listed before.
+            if !before.contains_key(id) && before.values().any(|known| known == name) {
+                let event = Event {
+                    unix_s: status.unix_s,
+                    kind: EventKind::Rejoin,
+                    topic: name.clone(),
+                    text: format!("{name} has lost its data, and has rejoined as a new member."),
+                    keyspaces: Vec::new(),
+                };
+                events::add(&mut self.events, event);
+            }
+        }
     }
 
     fn add_events(&mut self, unix_s: u64, changes: &[Change]) {

@@ -8,14 +8,19 @@ use quorate_command::failure::Failure;
 use quorate_command::output::{counted, grouped, print_columns, print_json};
 use quorate_health::status::{ClientLoad, Event, EventKind, LookupStatus, NodeStatus, SlowRequest};
 use quorate_health::text::{bytes, time};
-use quorate_health::{Health, KeyspaceHealth, NodeHealth, NodeState, Severity};
+use quorate_health::{
+    Health, KeyspaceHealth, NodeHealth, NodeState, Severity, StopObstacle, stop_obstacle,
+};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::time::Duration;
 
 /// Further findings of the same kind get one line each, so that the tables of a large cluster stay
 /// in sight.
 const DETAILS_MAX: usize = 3;
+/// How often `--may-stop` asks the nodes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Show what is wrong in a cluster, which nodes respond, and what each keyspace can lose
 #[derive(clap::Args, Debug)]
@@ -26,6 +31,7 @@ const DETAILS_MAX: usize = 3;
   quorate status --clients
   quorate status --usage
   quorate status --events
+  quorate status --may-stop n2
   quorate status --json | jq -r '.findings[].problem'
 
 The command prints a summary, the findings, and tables of the nodes and keyspaces. One endpoint is enough, and it needs no majority. Each node has 2 s to respond, or --timeout.
@@ -50,6 +56,10 @@ pub struct Args {
     /// and fail on warnings
     #[arg(long, conflicts_with_all = ["usage", "events", "clients"])]
     check: bool,
+    /// Wait until this node may stop, because other nodes have caught up in each of its shards.
+    /// Fail if a shard has too few replicas for that
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["json", "usage", "events", "clients", "check"])]
+    may_stop: Option<String>,
     #[command(flatten)]
     checkup: Checkup,
     #[command(flatten)]
@@ -60,6 +70,9 @@ impl Args {
     pub fn run(self) -> Result<ExitCode, Failure> {
         if self.check {
             return self.checkup.run(self.connection, self.json);
+        }
+        if let Some(name) = &self.may_stop {
+            return block_on(wait_to_stop(&self.connection, name)).map(|()| ExitCode::SUCCESS);
         }
         let survey = block_on(async {
             Ok(Survey::take(&self.connection).await.with_redis_ports(&self.connection).await)
@@ -86,6 +99,35 @@ impl Args {
         }
         Ok(ExitCode::from(u8::from(survey.health.severity == Some(Severity::Critical))))
     }
+}
+
+/// Has no time limit, because a new disk can take hours to fill.
+async fn wait_to_stop(connection: &ConnectionArgs, name: &str) -> Result<(), Failure> {
+    let mut shown = String::new();
+    loop {
+        let survey = Survey::take(connection).await;
+        survey.check_login()?;
+        if !survey.is_known() {
+            return Err(Failure::Unreachable(survey.health.summary));
+        }
+
+        let statuses: Vec<NodeStatus> = survey.statuses().cloned().collect();
+        match stop_obstacle(&statuses, name) {
+            None => break,
+            Some(StopObstacle::Permanent(reason)) => {
+                return Err(Failure::new(format!("{name} may not stop. {reason}")));
+            }
+            Some(StopObstacle::Temporary(reason)) if reason != shown => {
+                eprintln!("{name} may not stop yet. {reason}");
+                shown = reason;
+            }
+            Some(StopObstacle::Temporary(_)) => {}
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+
+    println!("{name} may stop.");
+    Ok(())
 }
 
 fn print(survey: &Survey) {

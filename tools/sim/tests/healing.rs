@@ -17,6 +17,9 @@ pub const BUGS: [Bug; 7] = [
     bugs::OLDER_DISK_ACCEPTED,
 ];
 
+#[cfg(feature = "injected-bugs")]
+pub const VOLUME_BUGS: [Bug; 2] = [bugs::NEEDED_MEMBER_RETIRED, bugs::RETURNED_DISK_IGNORED];
+
 fn heals(seed: u64, bug: Option<Bug>) -> bool {
     let mut scenario = draw(seed, &DrawOptions::with([Feature::Healing]));
     scenario.bug = bug.map(|bug| bug.name().to_owned());
@@ -49,4 +52,40 @@ fn seeds_that_have_found_faults_heal() {
 #[test]
 fn a_lost_write_before_a_damaged_batch_is_noticed() {
     assert_eq!(run(&draw(11_119, &DrawOptions::with([])), false).violation, None);
+}
+
+/// Five nodes and shards on three of them. Two nodes start without their volumes in odd seeds.
+#[test]
+fn volumes_that_vanish_together_and_return_lose_nothing() {
+    for seed in quorate_testkit::seeds(40) {
+        let outcome = run(&draw(2 * seed + 1, &with_volumes()), false);
+        assert_eq!(outcome.violation, None, "seed {seed}");
+    }
+}
+
+fn with_volumes() -> DrawOptions {
+    DrawOptions {
+        nodes: Some(5),
+        new_members: Some(2),
+        redis: Some(true),
+        sharded: Some(true),
+        ..DrawOptions::with([Feature::Healing])
+    }
+}
+
+#[cfg(feature = "injected-bugs")]
+#[test]
+#[ignore = "slow"]
+fn each_rule_about_volumes_holds_and_its_bug_is_found() {
+    let holds = |seed: u64, bug: Option<Bug>| {
+        let mut scenario = draw(2 * seed + 1, &with_volumes());
+        scenario.bug = bug.map(|bug| bug.name().to_owned());
+        run(&scenario, false).violation.is_none()
+    };
+    for bug in VOLUME_BUGS {
+        let attempt = |seed| (!holds(seed, Some(bug))).then_some(());
+        let found = crate::search::find_seed(bug.name(), 0..400, attempt);
+        let (seed, ()) = found.unwrap_or_else(|| panic!("no seed finds {}", bug.name()));
+        assert!(holds(seed, None), "seed {seed}");
+    }
 }

@@ -600,6 +600,7 @@ fn every_known_bug_is_hunted() {
                 .iter()
                 .any(|(found, _)| found == bug)
             || crate::healing::BUGS.contains(bug)
+            || crate::healing::VOLUME_BUGS.contains(bug)
             || ELSEWHERE.contains(bug)
     };
     assert_eq!(bugs::all().filter(|bug| !is_hunted(bug)).collect::<Vec<_>>(), []);

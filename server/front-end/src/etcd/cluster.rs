@@ -10,7 +10,7 @@ use crate::metadata::member_option::MemberOption;
 use crate::requests::call::Rpc;
 use crate::server::Server;
 use quorate_consensus::raft::Configuration;
-use quorate_control::{Removal, RemovalRefusal};
+use quorate_control::{Removal, RemovalRefusal, Survey};
 use quorate_kv::{Command, Outcome, Refusal};
 use quorate_membership::{ClusterMetadata, Member, MemberCommand, MemberRefusal, is_same_address};
 use quorate_proto::etcdserverpb as pb;
@@ -102,9 +102,10 @@ pub(super) async fn member_remove(
     let list = call.view(false).await?.members().clone();
     let handle = &call.server.handle;
     let is_forced = call.member_option == Some(MemberOption::Force);
+    let survey = if list.is_replaced(id) { handle.survey().await } else { Survey::new() };
     let (checked, risk) = handle.with_cluster(list.clone(), |cluster| {
         let removal = Removal::new(cluster, id);
-        (removal.check(is_forced), removal.risk_of_lost_writes())
+        (removal.check(&survey, is_forced), removal.risk_of_lost_writes())
     });
     checked.map_err(|refusal| refused(&refusal))?;
     if list.is_last_replica(id) {

@@ -2,9 +2,11 @@
 
 use super::{critical_if, names, or_replace, warning_if};
 use crate::cluster::{Cluster, Member, Unreached, alone_ms};
+use crate::events::EVENTS_KEPT_S;
 use crate::finding::{Finding, Kind, Severity};
 use crate::health::NodeState;
 use crate::keyspace::{Keyspace, Shard};
+use crate::status::EventKind;
 use crate::text::{list, time};
 use crate::tolerance::tolerance;
 
@@ -34,7 +36,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
             NodeState::Up => {
                 client_port(cluster, name, member).or_else(|| redis_port(cluster, name, member))
             }
-            _ if member.listed.is_replaced => Some(replaced(keyspaces, name, member)),
+            _ if member.listed.is_replaced => Some(replaced(cluster, keyspaces, name)),
             NodeState::Down => lists_down.then(|| down(cluster, keyspaces, name, member)),
             NodeState::Restarting => Some(restarting(cluster, keyspaces, name, member)),
             NodeState::Failed => failed(keyspaces, name, member),
@@ -43,7 +45,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
                 (!cluster.is_forming()).then(|| never_started(cluster, keyspaces, name, member))
             }
         };
-        out.extend(finding);
+        out.extend(finding.into_iter().chain(rebuilt(cluster, keyspaces, name)));
     }
 
     let is_known = |endpoint: &&Unreached| {
@@ -374,18 +376,89 @@ fn redis_port(cluster: &Cluster<'_>, name: &str, member: &Member<'_>) -> Option<
     )
 }
 
-fn replaced(keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Finding {
+/// The cluster heals this by itself. But the node may now write to the wrong disk.
+fn rebuilt(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Option<Finding> {
+    let events = cluster.statuses.iter().flat_map(|(_, status)| &status.events);
+    let rejoins = events.filter(|event| event.kind == EventKind::Rejoin && event.topic == name);
+    let unix_s = rejoins.map(|event| event.unix_s).max()?;
+    if unix_s.saturating_add(EVENTS_KEPT_S) < cluster.unix_s {
+        return None;
+    }
+
+    let is_copying = |shard: &Shard<'_>| {
+        shard.newest.moving_to.iter().any(|new| new == name) && !shard.has_voter(name)
+    };
+    let copying = names(keyspaces, |keyspace| {
+        keyspace.shards.iter().any(|shard| is_copying(shard) && shard.spare(|_| true) == Some(0))
+    });
+    let mut impact = "If its volume was not mounted, it now fills another disk.".to_owned();
+    if !copying.is_empty() {
+        impact += &format!(" Until it has copied {}, do not stop another node.", list(&copying));
+    }
+
+    let problem = format!("{name} has lost its data within the last day, and has rejoined.");
+    let finding = Finding::new(Kind::NodeRebuilt, warning_if(!copying.is_empty()), problem)
+        .node(name)
+        .since(unix_s)
+        .affecting(copying)
+        .impact(impact)
+        .fix(
+            "findmnt --target /var/lib/quorate",
+            format!("on {name}: shows the disk that it uses"),
+        );
+    Some(finding)
+}
+
+fn replaced(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Finding {
+    const MOUNT: &str = "on that machine, after mounting the old disk, if it still exists";
     let problem = format!("The disk of {name} is lost, and its node has rejoined as a new member.");
-    let finding =
-        Finding::new(Kind::MemberReplaced, warning_if(member.listed.needs_removal), problem)
-            .node(name);
-    if !member.listed.needs_removal {
+    let finding = Finding::new(Kind::MemberReplaced, Severity::Warning, problem).node(name);
+    let voting_in = |applies: &dyn Fn(&Shard<'_>) -> bool| {
+        names(keyspaces, |keyspace| {
+            keyspace.declaration.level.has_leader()
+                && keyspace.shards.iter().any(|shard| shard.has_voter(name) && applies(shard))
+        })
+    };
+
+    let stopped = voting_in(&|shard| !shard.has_quorum(cluster));
+    if !stopped.is_empty() {
         return finding
-            .impact("The cluster removes the old member by itself.")
+            .impact(format!("That disk is needed for a majority of {}.", list(&stopped)))
+            .affecting(stopped)
+            .fix("systemctl restart quorate", format!("{MOUNT}: then nothing is lost"))
+            .fix(
+                format!("quorate member recover {name} --dry-run"),
+                "if that disk is lost for good",
+            );
+    }
+
+    let copying = voting_in(&|_| true);
+    if !copying.is_empty() {
+        return finding
+            .impact(format!(
+                "Until its shards are copied, {} can lose fewer nodes.",
+                list(&copying)
+            ))
+            .affecting(copying)
+            .fix("quorate status", "shows the progress. Wait before you stop another node");
+    }
+
+    let mut views = cluster.statuses.iter().flat_map(|(_, status)| &status.members);
+    if !views.any(|member| member.name == name && member.needs_removal) {
+        return Finding { severity: Severity::Note, ..finding }
+            .impact("The cluster removes the old member once all shards work without it.")
             .fix("quorate member list", "shows when that is done");
     }
-    finding.affecting(names(keyspaces, |keyspace| !keyspace.declaration.level.has_leader()))
-.impact("That disk may have writes of causal or eventual keyspaces that no other member has. Until you decide, these keep all tombstones.")
-.fix("systemctl restart quorate", "on that machine, after mounting the old disk, if it still exists")
-.fix(format!("quorate member remove {name} --accept-lost-data --force"), "otherwise: gives these writes up")
+
+    finding
+        .affecting(names(keyspaces, |keyspace| !keyspace.declaration.level.has_leader()))
+        .impact(
+            "That disk may have writes of causal or eventual keyspaces that no other member has. \
+             Until you decide, these keep all tombstones.",
+        )
+        .fix("systemctl restart quorate", MOUNT)
+        .fix(
+            format!("quorate member remove {name} --accept-lost-data --force"),
+            "otherwise: gives these writes up",
+        )
 }

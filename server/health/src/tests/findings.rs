@@ -161,8 +161,11 @@ const CASES: &[Case] = &[
         |world| world.node(2).scrub.missing_writes = vec!["players".to_owned()],
         "warning replica-damaged n2 players",
     ),
-    (|world| replace(world, false), "note member-replaced n3"),
-    (|world| replace(world, true), "warning member-replaced n3"),
+    (rejoin, "note node-rebuilt n3"),
+    (rejoin_and_copy, "warning node-rebuilt n3"),
+    (replace, "warning member-replaced n3"),
+    (|world| replace_and_copy(world, false), "note member-replaced n3"),
+    (|world| replace_and_copy(world, true), "warning member-replaced n3"),
     (
         |world| {
             (1..=3).for_each(|node| world.replica(node, 0).damage = Some(ReplicaDamage::Entries));
@@ -425,13 +428,50 @@ fn find_damage(world: &mut World, days_ago: &[u64]) {
     world.node(2).scrub.damage = days_ago.iter().map(found).collect();
 }
 
-fn replace(world: &mut World, needs_removal: bool) {
-    world.kill(3, 5);
-    for node in 1..=2 {
-        let listed = &mut world.node(node).members[2];
-        listed.is_replaced = true;
-        listed.needs_removal = needs_removal;
+fn rejoin(world: &mut World) {
+    world.node(1).events.push(crate::status::Event {
+        unix_s: NOW_S - 60,
+        kind: crate::status::EventKind::Rejoin,
+        topic: "n3".to_owned(),
+        text: String::new(),
+        keyspaces: Vec::new(),
+    });
+}
+
+fn rejoin_and_copy(world: &mut World) {
+    rejoin(world);
+    for shard in world.shards(0, 0) {
+        shard.moving_to.clone_from(&shard.voters);
+        shard.learners = shard.voters.split_off(2);
     }
+}
+
+fn replace(world: &mut World) {
+    world.kill(3, 5);
+    world.views(3).for_each(|listed| listed.is_replaced = true);
+}
+
+/// No shard has the replaced member as a voter any more.
+fn replace_and_copy(world: &mut World, needs_removal: bool) {
+    replace(world);
+    world.node(1).members[2].needs_removal = needs_removal;
+    let keyspaces = world.statuses.iter_mut().flat_map(|status| &mut status.keyspaces);
+    for shard in keyspaces.flat_map(|keyspace| &mut keyspace.shards) {
+        shard.voters.retain(|voter| voter != "n3");
+        shard.learners.push("n3".to_owned());
+    }
+}
+
+#[test]
+fn a_shard_without_a_majority_first_asks_for_the_replaced_disk() {
+    let mut world = World::new(5, &[super::PLAYERS]);
+    replace(&mut world);
+    world.kill(2, 9);
+    let health = world.health();
+    let finding = health.with_effects().find(|finding| finding.kind == Kind::MemberReplaced);
+    let fix = &finding.unwrap().fix;
+    assert!(fix.lines().next().unwrap().contains("mounting the old disk"), "{fix}");
+    assert!(fix.contains("member recover n3") && !fix.contains("--force"), "{fix}");
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod findings;
 mod readers;
 mod readiness;
 mod refusals;
+mod stopping;
 mod tolerance;
 mod tracker;
 

@@ -204,3 +204,18 @@ fn a_keyspace_claims_only_what_was_seen() {
     assert_eq!(summary(1, 0), "Reads succeed. No recent writes.");
     assert_eq!(summary(0, 0), "No recent requests.");
 }
+
+#[test]
+fn a_peer_that_rejoins_leaves_an_event_and_a_finding_for_a_day() {
+    let mut node = Node::new();
+    node.status.catalog_version = 1;
+    assert_eq!(node.run(1, |_| {}), "");
+
+    node.status.members[2].id = "a new id".to_owned();
+    assert_eq!(node.run(5, |_| {}), "+note node-rebuilt n3");
+    let events = assess(&[node.status.clone()], &[]).events;
+    assert_eq!(events.iter().filter(|event| event.kind.name() == "rejoin").count(), 1);
+
+    node.status.unix_s += crate::EVENTS_KEPT_S;
+    assert_eq!(node.run(1, |_| {}), "-node-rebuilt");
+}

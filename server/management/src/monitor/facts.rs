@@ -3,6 +3,7 @@
 use super::keyspaces;
 use super::names::Names;
 use crate::jobs::{JobInfo, JobPhase};
+use quorate_control::Need;
 use quorate_driver::{
     BackupProgress, Handle, Keyspace, KeyspaceProgress, Member, MemberState, Requester, is_exposed,
 };
@@ -232,6 +233,7 @@ fn of_members(
 ) -> Vec<MemberStatus> {
     let handle = &server.handle;
     let withheld = server.handle.withheld_repairs();
+    let needs = handle.needed_members();
     let health = handle.member_health();
     let clocks_ahead_ms = handle.clocks_ahead_ms();
     let shutdowns = handle.member_shutdowns();
@@ -257,10 +259,7 @@ fn of_members(
                 || link.is_some_and(|link| link.via.is_none() && link.silent_for >= UNREACHABLE),
             is_dead: list.dead.contains(&member.id),
             is_replaced,
-            needs_removal: is_replaced
-                && !handle.with_cluster(handle.metadata(), |cluster| {
-                    quorate_control::may_retire(cluster, member.id)
-                }),
+            needs_removal: matches!(needs.get(&member.id), Some(Need::Writes(_))),
             repair_withheld: withheld.get(&member.id).map(|reason| match reason {
                 Withheld::Outage => RepairWithheld::Outage,
                 Withheld::AfterOutage => RepairWithheld::AfterOutage,

@@ -11,6 +11,8 @@ quorate_types::bugs! {
     UNDO_REVIVES_LOCKS, "undo-revives-locks", "An undo writes the keys that had a lease.";
     UNDO_IGNORES_SELECTION, "undo-ignores-selection", "An undo of some keys deletes all others.";
     // Damaged disks.
+    NEEDED_MEMBER_RETIRED, "needed-member-retired", "The id of a replaced disk is retired, although a Raft group has no majority without it.";
+    RETURNED_DISK_IGNORED, "returned-disk-ignored", "A replaced member whose disk has returned stays replaced, and shards wait for its successor.";
     LOST_WRITES_DELETED, "lost-writes-deleted", "A node deletes the files that it has set aside, although it lacks writes that were in them.";
     LONE_WRITES_QUARANTINED, "lone-writes-quarantined", "A replaced disk that has returned sets its data aside before other replicas have its writes.";
 }

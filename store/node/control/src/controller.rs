@@ -2,7 +2,9 @@
 
 use crate::interface::{CallId, Cluster, Effect, Input, Notice, Outcome, Survey, Work};
 use crate::jobs::Jobs;
+use crate::need::Need;
 use crate::purge::Purges;
+use crate::rejoin::{Retirements, obsolete_successor};
 use quorate_membership::{Member, MemberCommand, Repair, Withheld};
 use quorate_node::declaration::Change;
 use quorate_node::shard_policy::{Observation, Proposal, ShardPolicy, Surroundings};
@@ -34,7 +36,8 @@ pub struct Options {
 /// The decisions of one node.
 pub struct Controller {
     repair: Repair,
-    /// The survey that the next decision about a repair or a purge waits for, and until when.
+    retirements: Retirements,
+    /// The survey that the next decision about a member or a purge waits for, and until when.
     survey: Option<(CallId, Time)>,
     policy: ShardPolicy,
     cores: usize,
@@ -61,6 +64,7 @@ impl Controller {
     pub fn new(now: Time, options: Options) -> Controller {
         Controller {
             repair: Repair::new(options.repair_after),
+            retirements: Retirements::default(),
             survey: None,
             policy: ShardPolicy::default(),
             cores: options.cores,
@@ -86,6 +90,12 @@ impl Controller {
         self.repair.withheld()
     }
 
+    /// Why replaced members are not retired. Empty unless this node leads.
+    #[must_use]
+    pub fn needs(&self) -> &BTreeMap<NodeId, Need> {
+        self.retirements.needs()
+    }
+
     /// Whether the next step can take long, because it reads data or plans moves.
     #[must_use]
     pub fn is_busy(&self) -> bool {
@@ -106,6 +116,9 @@ impl Controller {
                     Some(_) => {
                         if let Ok(Outcome::Survey(survey)) = outcome {
                             self.mark(now, cluster, &survey, out);
+                            if let Some(command) = self.retirements.decide(now, cluster, &survey) {
+                                out.push(Effect::Propose { command, notice: None });
+                            }
                             if !self.purges.step(now, cluster, &survey, out) {
                                 // The backup is not behind, so the next purge need not wait.
                                 self.check_backup_at = now;
@@ -122,7 +135,7 @@ impl Controller {
             self.upkeep_at = now + INTERVAL;
             self.announce(cluster, out);
             self.watch_members(now, cluster, out);
-            if let Some(command) = crate::rejoin::next_removal(cluster) {
+            if let Some(command) = obsolete_successor(cluster) {
                 out.push(Effect::Propose { command, notice: None });
             }
             if self.purges.step(now, cluster, &Survey::new(), out) && now >= self.check_backup_at {
@@ -164,9 +177,11 @@ impl Controller {
     fn announce(&mut self, cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
         let Some(own) = &self.unannounced else { return };
         let Some(listed) = cluster.metadata.present.get(&cluster.me) else { return };
-        match MemberCommand::to_update(listed, own)
-            .filter(|_| !cluster.metadata.is_replaced(cluster.me))
-        {
+        // Its successor has the name and the address, until this node is reinstated.
+        if cluster.metadata.is_replaced(cluster.me) {
+            return;
+        }
+        match MemberCommand::to_update(listed, own) {
             Some(command) => out.push(Effect::Propose { command, notice: None }),
             None => self.unannounced = None,
         }
@@ -175,8 +190,9 @@ impl Controller {
     fn watch_members(&mut self, now: Time, cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
         let silent = cluster.liveness.silent(&cluster.metadata).collect();
         let must_decide = self.repair.observe(now, &cluster.metadata, silent, cluster.leads);
+        let may_retire = self.retirements.observe(now, cluster);
         self.survey.take_if(|(_, until)| *until <= now);
-        if must_decide {
+        if must_decide || may_retire {
             self.begin_survey(now, out);
         }
     }

@@ -101,6 +101,11 @@ pub struct Report {
     pub groups: BTreeMap<GroupId, GroupReport>,
     /// The shards that it backs up, and of which the backup can restore a moment.
     pub archived: BTreeSet<GroupId>,
+    /// The [keyspaces](GroupId::keyspace) in which it has damage, or lacks writes because of
+    /// damage.
+    pub damaged: BTreeSet<GroupId>,
+    /// The shards without a leader in which it has made writes that no other replica has on disk.
+    pub lone_writes: BTreeSet<GroupId>,
 }
 
 /// A decision that operators should find in the log.

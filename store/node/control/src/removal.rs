@@ -3,7 +3,8 @@
 //! A removed member never comes back. So the check also applies to a member that does not respond:
 //! a shard that has lost its majority can only continue if such a member is started again.
 
-use crate::interface::Cluster;
+use crate::interface::{Cluster, Survey};
+use crate::need::{Disk, Need, may_have_only_copy, need_for};
 use quorate_consensus::raft::Configuration;
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Keyspace, Level};
 use quorate_types::{GroupId, NodeId};
@@ -37,6 +38,11 @@ pub enum RemovalRefusal {
     )]
     StillCopying { keyspace: String },
     #[error(
+        "the old disk of {member} may still be needed, so the member was not removed. Wait until its successor has copied \
+         the data. If a shard has no leader, start the node with the old disk, or use `quorate member recover`"
+    )]
+    DiskNeeded { member: String },
+    #[error(
         "member {member:?} does not respond, and may have accepted writes in the keyspace {keyspace:?} that no other \
          member has. Connect it again first, so that it can hand them over. If it is lost, run `quorate member remove \
          {member} --accept-lost-data`"
@@ -55,17 +61,27 @@ impl<'a> Removal<'a> {
         self.cluster.liveness.responds(id)
     }
 
-    /// `is_forced` skips the check of shards, but not that of the whole cluster.
+    /// `is_forced` skips the check of shards, but not that of the whole cluster. Only a replaced
+    /// member needs a `survey`.
     ///
     /// # Errors
     /// [`RemovalRefusal`] if too few replicas would remain.
-    pub fn check(&self, is_forced: bool) -> Result<(), RemovalRefusal> {
+    pub fn check(&self, survey: &Survey, is_forced: bool) -> Result<(), RemovalRefusal> {
         let is_voter = self.cluster.metadata.voters().any(|voter| voter == self.id);
         if is_voter && !self.remaining.has_quorum(|voter| self.responds(voter)) {
             return Err(RemovalRefusal::NoMajority);
         }
         if is_forced {
             return Ok(());
+        }
+
+        // A replaced member is listed as a learner, but shards can still have it as a voter. An
+        // operator gives up writes without a leader separately: see `risk_of_lost_writes`.
+        if self.cluster.metadata.is_replaced(self.id)
+            && need_for(self.cluster, survey, Disk::Of(self.id))
+                .is_some_and(|need| !matches!(need, Need::Writes(_)))
+        {
+            return Err(RemovalRefusal::DiskNeeded { member: self.cluster.name_of(self.id) });
         }
 
         let mut affected = Vec::new();
@@ -78,11 +94,9 @@ impl<'a> Removal<'a> {
             for number in declared.shard_map().numbers.iter() {
                 let group = declared.id.shard(number);
                 let lacking = match declared.level {
-                    Level::Causal => None,
                     Level::Eventual => self.lacks_writers(group, declared.writes),
-                    Level::Linearizable | Level::Sequential => {
-                        self.lacks_voters(group).filter(|_| is_voter)
-                    }
+                    Level::Linearizable | Level::Sequential if is_voter => self.lacks_voters(group),
+                    Level::Causal | Level::Linearizable | Level::Sequential => None,
                 };
                 match lacking {
                     Some(nodes) if nodes.is_empty() => copying = Some(declared),
@@ -114,19 +128,16 @@ impl<'a> Removal<'a> {
         }
     }
 
-    /// The refusal for a member that does not respond, if it can acknowledge writes alone in some
-    /// keyspace.
+    /// The refusal for a member that does not respond, if it can have acknowledged a write alone,
+    /// or only with replaced members.
     #[must_use]
     pub fn risk_of_lost_writes(&self) -> Option<RemovalRefusal> {
-        // A new replica accepts writes as soon as it has copied the data, which is before the move
-        // ends.
-        let has_data = |group: &GroupId| {
-            let placement = self.cluster.metadata.replicas.get(group);
-            placement.is_some_and(|placement| placement.replicas.since(self.id).is_some())
-        };
+        let metadata = &self.cluster.metadata;
+        let is_intact = |other| !metadata.is_replaced(other);
         let writes_alone = |keyspace: &&Keyspace| {
-            (keyspace.level == Level::Causal || keyspace.writes == Some(1))
-                && keyspace.shards().iter().any(has_data)
+            let is_at_risk =
+                |shard| may_have_only_copy(metadata, keyspace, shard, self.id, &is_intact);
+            keyspace.shards().into_iter().any(is_at_risk)
         };
         let keyspace = self.cluster.declarations.hosted().find(writes_alone)?.name.clone();
         Some(RemovalRefusal::MayHaveWrites { member: self.cluster.name_of(self.id), keyspace })

@@ -32,6 +32,8 @@ pub struct GroupReport {
     pub last: (Term, LogIndex),
     /// The newest ones in its log.
     pub members: Configuration,
+    /// Whether it knows that `members` are committed.
+    pub has_committed_members: bool,
     pub is_redis: bool,
     pub has_copy: bool,
     /// The end of the buckets that splits have left to its copy.
@@ -65,7 +67,10 @@ pub struct Order {
 }
 
 layout! {
-    struct GroupReport { term, last, members, is_redis, has_copy, range_end, leads, has_gap, can_campaign, is_stranded, rejected }
+    struct GroupReport {
+        term, last, members, has_committed_members, is_redis, has_copy, range_end, leads, has_gap,
+        can_campaign, is_stranded, rejected
+    }
     struct Order { node, group, last, start, next, passes_on }
 }
 

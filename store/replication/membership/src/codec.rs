@@ -33,6 +33,8 @@ layout! {
         72 = JobProgress { id, epoch, progress, advanced_s },
         73 = Lose { ids, abandons },
         74 = Backup(change),
+        75 = Retire { id },
+        76 = Reinstate { id },
     }
     struct ClusterVersion(number)
     struct Usage { len_bytes, busy_permille, hot_bucket }
@@ -52,7 +54,7 @@ layout! {
 
 impl MemberCommand {
     /// The range of the first byte of encoded commands.
-    pub const KINDS: RangeInclusive<u8> = 58..=74;
+    pub const KINDS: RangeInclusive<u8> = 58..=76;
 }
 
 impl Codec for Member {
@@ -155,6 +157,8 @@ mod tests {
         check(&arrived, &[&[69, 0xac, 0x02, 5, 7]]);
         check(&MemberCommand::Add { member: member.clone() }, &[&[61], &encoded]);
         check(&MemberCommand::Remove { id }, &[&[62, 0xac, 0x02]]);
+        check(&MemberCommand::Retire { id }, &[&[75, 0xac, 0x02]]);
+        check(&MemberCommand::Reinstate { id }, &[&[76, 0xac, 0x02]]);
         check(&MemberCommand::Mark { id, is_dead: true }, &[&[70, 0xac, 0x02, 1]]);
         check(
             &MemberCommand::Lose { ids: [id].into(), abandons: true },

@@ -50,6 +50,11 @@ pub enum MemberCommand {
     Add { member: Member },
     /// Removes a member for good: its id is never accepted again.
     Remove { id: NodeId },
+    /// Removes a member that was replaced. Does nothing if it was reinstated or removed meanwhile.
+    Retire { id: NodeId },
+    /// The disk of a replaced member is back, so it changes places with its successor. Does nothing
+    /// unless both are members.
+    Reinstate { id: NodeId },
     /// Gives up the data of leaderless keyspaces, or of their shards, that only this member has.
     /// They start again, empty, on other members. Then the member can be removed.
     Abandon { id: NodeId },
@@ -178,6 +183,8 @@ impl MemberCommand {
             | MemberCommand::Arrived { .. }
             | MemberCommand::SplitCompleted { .. }
             | MemberCommand::Remove { .. }
+            | MemberCommand::Retire { .. }
+            | MemberCommand::Reinstate { .. }
             | MemberCommand::Abandon { .. }
             | MemberCommand::Lose { .. }
             | MemberCommand::Mark { .. }

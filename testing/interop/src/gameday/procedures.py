@@ -144,23 +144,24 @@ def rolling_restart(cluster):
     check_status(cluster)
     # A restart of the degraded node would end its condition.
     for machine in cluster.serving():
+        cluster.operate(f"quorate status --may-stop {machine.name}")
         machine.stop()
         machine.start()
         machine.wait_until_ready()
 
 
-@procedure(refusal_if_degraded=NOT_HEALTHY, warnings="member-")
+@procedure(refusal_if_degraded=NOT_HEALTHY, warnings="member-|node-rebuilt")
 def replace_disks(cluster):
     """Gives each node an empty disk in turn."""
     check_status(cluster)
     machines = cluster.serving()
     for machine in machines:
+        cluster.operate(f"quorate status --may-stop {machine.name}")
         machine.stop()
         machine.wipe_disk()
         machine.start()
         machine.wait_until_started()
         remove_lost_member(cluster, machine)
-        until("`quorate status` shows no problem", lambda: "Everything works" in cluster.operate("quorate status || true"))
 
     for machine in machines:
         machine.wait_until_ready()

@@ -58,7 +58,9 @@ impl FaultClass {
             FaultKind::MisdirectedWrite { .. }
             | FaultKind::FlipBit { .. }
             | FaultKind::LatentSectorError { .. } => FaultClass::Damage,
-            FaultKind::Wipe { .. } | FaultKind::CopyDisk { .. } => FaultClass::Wipe,
+            FaultKind::Wipe { .. } | FaultKind::CopyDisk { .. } | FaultKind::Unmount { .. } => {
+                FaultClass::Wipe
+            }
             FaultKind::FailTables { .. } => FaultClass::Tables,
             FaultKind::ClockJump { .. }
             | FaultKind::ClockDrift { .. }

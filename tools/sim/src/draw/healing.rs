@@ -63,7 +63,22 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
             scenario.faults.push(Fault { at_us, for_us: rng.between(1_000, 800_000), kind });
         }
     }
+    if scenario.new_members > 0 && seed % 2 == 1 {
+        unmount(rng, scenario);
+    }
     scenario.faults.sort_by_key(|fault| fault.at_us);
+}
+
+/// Two nodes start without their volumes at once, before any damage. The fault model may spare one.
+fn unmount(rng: &mut Rng, scenario: &mut Scenario) {
+    let faulty_us = 1000 * scenario.faulty_ms;
+    let at_us = rng.between(faulty_us / 20, faulty_us / 10);
+    let first = rng.below(scenario.nodes);
+    for node in (first..first + SUCCESSORS).map(|at| 1 + at % scenario.nodes) {
+        let for_us = rng.between(faulty_us / 20, faulty_us - at_us);
+        let kind = FaultKind::Unmount { target: Target::Node(node) };
+        scenario.faults.push(Fault { at_us, for_us, kind });
+    }
 }
 
 /// Damage that several nodes can have at once.

@@ -84,6 +84,7 @@ pub fn describe_fault(kind: &FaultKind) -> String {
         FaultKind::CopyDisk { target, .. } => {
             format!("the disk of {} is rolled back to now", whom(*target))
         }
+        FaultKind::Unmount { target } => format!("{} starts without its volume", whom(*target)),
         FaultKind::OldCopy { target } => {
             format!(
                 "the leaderless replicas of {} are copied, and start from this copy afterwards",

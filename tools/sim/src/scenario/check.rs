@@ -441,6 +441,7 @@ impl FaultKind {
             | FaultKind::Wipe { target, .. }
             | FaultKind::OldCopy { target }
             | FaultKind::CopyDisk { target, .. }
+            | FaultKind::Unmount { target }
             | FaultKind::FailTables { target }
             | FaultKind::ClockJump { target, .. }
             | FaultKind::ClockDrift { target, .. }

@@ -83,6 +83,9 @@ pub enum FaultKind {
     /// The whole disk of a node is copied. Afterwards the copy starts in its place, or with
     /// `beside` on another machine.
     CopyDisk { target: Target, beside: bool },
+    /// A node starts without its volume, and rejoins with a new id. Afterwards it starts with the
+    /// volume again, which is intact. Only in runs with healing.
+    Unmount { target: Target },
     /// The next commit of a node's tables fails. An operator restarts the node afterwards.
     FailTables { target: Target },
     ClockJump {
@@ -181,6 +184,7 @@ impl FaultKind {
             FaultKind::Wipe { .. } => "wipe",
             FaultKind::OldCopy { .. } => "old-copy",
             FaultKind::CopyDisk { .. } => "copy-disk",
+            FaultKind::Unmount { .. } => "unmount",
             FaultKind::FailTables { .. } => "fail-tables",
             FaultKind::ClockJump { .. } => "clock-jump",
             FaultKind::ClockDrift { .. } => "clock-drift",
@@ -200,6 +204,7 @@ impl FaultKind {
                 | FaultKind::Wipe { .. }
                 | FaultKind::OldCopy { .. }
                 | FaultKind::CopyDisk { .. }
+                | FaultKind::Unmount { .. }
         )
     }
 

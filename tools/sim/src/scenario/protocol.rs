@@ -76,6 +76,7 @@ impl FaultKind {
                 | FaultKind::LowDisk { .. }
                 | FaultKind::OldCopy { .. }
                 | FaultKind::CopyDisk { .. }
+                | FaultKind::Unmount { .. }
                 | FaultKind::FailTables { .. }
                 | FaultKind::Transfer { .. }
         )

@@ -154,6 +154,7 @@ impl World {
                 self.damage(fault, kind, id, for_ns);
             }
             FaultKind::CopyDisk { .. } => self.copy_disk(fault, id),
+            FaultKind::Unmount { .. } => self.unmount(id),
             FaultKind::OldCopy { .. } => self.hosts[&id].copy_replicas(&self.env),
 
             FaultKind::ClockJump { by_ms, .. } => self.hosts[&id].jump_clock(*by_ms, &mut self.env),
@@ -206,6 +207,7 @@ impl World {
             (FaultKind::Crash { .. }, Some(id)) => self.host(id).plan_crash(None),
             (FaultKind::OldCopy { .. }, Some(id)) => self.revert_replicas(id),
             (FaultKind::CopyDisk { beside, .. }, Some(id)) => self.start_copy(fault, id, *beside),
+            (FaultKind::Unmount { .. }, Some(id)) => self.mount(id),
             _ => {}
         }
     }
@@ -342,6 +344,9 @@ impl World {
         self.faults.await_change.clear();
         self.network.heal(&numbers, &all);
         self.release_clogged();
+        for id in self.hosts.ids() {
+            self.mount(id);
+        }
         for id in core {
             if lacks_hosts {
                 self.accept_torn_batch(id);

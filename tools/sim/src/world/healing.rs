@@ -5,6 +5,7 @@
 //! |---|---|
 //! | all nodes are whole | any damage on one node; a rollback to a moment after which all peers have heard from it |
 //! | others have damaged entries or tables | the same on a further node, if some member keeps a copy of everything |
+//! | no disk is damaged | a minority of the nodes starts without its volumes, and gets them back |
 //! | a member is connected | a clone of it starts |
 //!
 //! A fault outside this model only restarts its node. A host has one member id, so another host
@@ -17,13 +18,14 @@ use crate::world::environment::event::Event;
 use crate::world::nodes::host::Host;
 use crate::world::{MS, World, coverage_points};
 use quorate_consensus::raft::{Entry, Payload};
-use quorate_control::Admission;
+use quorate_control::{Admission, Disk, Need, need_for};
+use quorate_membership::MemberCommand;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_recovery::{Opened, PeerRuns, RunRefusal, SILENCE};
 use quorate_storage::wal::UNKNOWN_GROUPS;
 use quorate_storage::{RecoveredGroup, Run};
 use quorate_types::{GroupId, NodeId, Time};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The time between two pings, and between two attempts to rejoin.
 const INTERVAL_NS: u64 = 100 * MS;
@@ -52,6 +54,10 @@ pub struct Healing {
     /// By fault: a disk, and how far its run had got.
     copies: BTreeMap<usize, (HostDisk, Run)>,
     rolled_back: Option<NodeId>,
+    /// The nodes that have started without their volumes.
+    unmounted: BTreeSet<NodeId>,
+    /// The hosts that cannot start, because their machine runs with its other disk.
+    hidden: BTreeSet<NodeId>,
 }
 
 impl Healing {
@@ -61,6 +67,10 @@ impl Healing {
 
     pub fn has_harm(&self) -> bool {
         !self.harmed.is_empty()
+    }
+
+    pub fn is_hidden(&self, id: NodeId) -> bool {
+        self.hidden.contains(&id)
     }
 
     /// The member whose disk is lost, until its successor has taken over.
@@ -132,14 +142,11 @@ impl World {
             FaultKind::FlipBit { .. } => Harm::Commands,
             _ => Harm::Log,
         };
-        let has_successor = id.0 <= self.env.scenario.nodes
-            && (self.healing.successors.len() as u64) < self.env.scenario.new_members
-            && self.env.checks.members().present.contains_key(&id);
-
         if self.healing.harmed.contains_key(&id)
+            || !self.healing.unmounted.is_empty()
             || self.is_recovering()
             || !self.hosts[&id].can_start()
-            || harm == Harm::Identity && !has_successor
+            || harm == Harm::Identity && !self.can_rejoin(id)
         {
             return false;
         }
@@ -161,6 +168,13 @@ impl World {
             coverage_points::ALL_DAMAGED.reach();
         }
         true
+    }
+
+    /// Whether a host is left that can stand for `id` with a new disk.
+    fn can_rejoin(&self, id: NodeId) -> bool {
+        id.0 <= self.env.scenario.nodes
+            && (self.healing.successors.len() as u64) < self.env.scenario.new_members
+            && self.env.checks.members().present.contains_key(&id)
     }
 
     /// Whether everything has a good copy if `id` gets the disk `trial`.
@@ -232,6 +246,7 @@ impl World {
             self.ping(id, peer, run);
         }
         self.save_runs(id);
+        self.tend_volumes(id);
     }
 
     fn current_run(&self, id: NodeId) -> Option<Run> {
@@ -380,9 +395,7 @@ impl World {
     /// The node has found that it must not use its id any more.
     pub(super) fn begin_rejoin(&mut self, old: NodeId) {
         if self.healing.lost() == Some(old) {
-            let new = NodeId(self.env.scenario.nodes + 1 + self.healing.successors.len() as u64);
-            self.healing.successors.insert(old, new);
-            self.rejoin(old, new);
+            self.start_successor(old);
         } else if self.env.scenario.settings.healing {
             self.env.report_violation(
                 Invariant::Restart,
@@ -391,7 +404,99 @@ impl World {
         }
     }
 
+    fn start_successor(&mut self, old: NodeId) {
+        let new = NodeId(self.env.scenario.nodes + 1 + self.healing.successors.len() as u64);
+        self.healing.successors.insert(old, new);
+        self.rejoin(old, new);
+    }
+
+    /// The machine of `id` starts without its volume, if the fault model allows that.
+    pub(super) fn unmount(&mut self, id: NodeId) {
+        let scenario = &self.env.scenario;
+        let is_minority = 2 * (self.healing.unmounted.len() as u64 + 1) < scenario.nodes;
+        let is_whole = !self.healing.has_harm() && scenario.settings.lost_nodes.is_empty();
+        let is_first = !self.healing.successors.contains_key(&id);
+        if scenario.settings.healing && is_minority && is_whole && is_first && self.can_rejoin(id) {
+            self.crash(id, false);
+            self.healing.unmounted.insert(id);
+            self.healing.hidden.insert(id);
+            self.start_successor(id);
+        }
+    }
+
+    /// The machine of `id` starts with its volume again, which hides the disk of its successor.
+    pub(super) fn mount(&mut self, id: NodeId) {
+        if self.healing.unmounted.contains(&id) && self.healing.is_hidden(id) {
+            let successor = self.healing.successors[&id];
+            self.healing.hidden.insert(successor);
+            self.crash(successor, false);
+            self.reveal(id);
+        }
+    }
+
+    fn reveal(&mut self, id: NodeId) {
+        if self.healing.hidden.remove(&id) {
+            self.env.timeline.schedule(MS, Event::Restart { node: id });
+        }
+    }
+
+    /// Does what the running node `id` and its operator do about volumes that have returned.
+    fn tend_volumes(&mut self, id: NodeId) {
+        // A retired disk rejoins with a third id. Its first successor stands for that.
+        for old in self.healing.unmounted.clone() {
+            if !self.hosts[&old].can_start() {
+                self.reveal(self.healing.successors[&old]);
+            }
+        }
+        if self.healing.unmounted.is_empty() || !self.hosts[&id].serves() {
+            return;
+        }
+
+        let list = self.with_cluster(id, |cluster| cluster.metadata.clone());
+        if list.is_retired(id) && self.need_for(id, id).is_none() {
+            self.env.timeline.note(id, || "it sets its data aside".to_owned());
+            self.host(id).leave();
+            return self.crash(id, false);
+        }
+
+        if self.healed_at.is_none() || self.hosts.leader_of(DEFAULT_GROUP) != Some(id) {
+            return;
+        }
+
+        // A shard may have moved to both successors. Its operator then needs their disks once more.
+        if self.lacks_hidden_voters() {
+            self.healing.hidden.clone().into_iter().for_each(|hidden| self.reveal(hidden));
+        }
+
+        for replaced in list.replaced() {
+            // The operator does not give up a disk that is in use.
+            let is_spare = !self.hosts.is_up(replaced)
+                || list.successors(replaced).all(|successor| self.hosts.is_up(successor));
+            if is_spare && matches!(self.need_for(id, replaced), Some(Need::Writes(_))) {
+                self.kv(id).propose(MemberCommand::Retire { id: replaced });
+            }
+        }
+    }
+
+    /// Whether any replica has members that are no quorum without the hidden hosts.
+    fn lacks_hidden_voters(&self) -> bool {
+        let running = self.hosts.iter().filter_map(|host| host.running.as_ref());
+        running.flat_map(|running| running.workers.groups()).any(|group| {
+            let members = group.raft().configuration();
+            members.has_quorum(|_| true) && !members.has_quorum(|id| !self.healing.is_hidden(id))
+        })
+    }
+
+    /// Why `asker` thinks that the disk of `id` is needed.
+    fn need_for(&self, asker: NodeId, id: NodeId) -> Option<Need> {
+        let survey = self.reports(asker);
+        self.with_cluster(asker, |cluster| need_for(cluster, &survey, Disk::Of(id)))
+    }
+
     pub(super) fn rejoin(&mut self, old: NodeId, new: NodeId) {
+        if self.healing.is_hidden(new) {
+            return;
+        }
         if self.env.checks.members().present.contains_key(&new) {
             return coverage_points::REJOINED.reach();
         }

@@ -171,7 +171,7 @@ impl<'a> LivenessCheck<'a> {
     fn settle_members(&mut self, lost: Option<NodeId>) -> Vec<NodeId> {
         let deadline = Time(self.until.0 + MEMBERS_SETTLE_MS * MS);
         loop {
-            let World { hosts, env, .. } = self.world;
+            let World { hosts, env, healing, .. } = self.world;
             let members = env.checks.members();
             let listed = members.configuration(DEFAULT_GROUP);
             let moving = members
@@ -191,8 +191,11 @@ impl<'a> LivenessCheck<'a> {
 
             let lost = lost.filter(|lost| members.present.contains_key(lost));
             let dead = &members.dead;
+            let is_spare = |id: &NodeId| healing.is_hidden(*id) || members.is_replaced(*id);
+            let spare: Vec<NodeId> = members.present.keys().copied().filter(is_spare).collect();
             if listed.is_some()
                 && lost.is_none()
+                && spare.is_empty()
                 && moving == 0
                 && dead.is_empty()
                 && present.iter().all(is_as_listed)
@@ -201,13 +204,13 @@ impl<'a> LivenessCheck<'a> {
             }
 
             if env.checks.violation().is_some()
-                || lost.is_some_and(|lost| members.is_last_replica(lost))
+                || lost.iter().chain(&spare).any(|id| members.is_last_replica(*id))
             {
                 return Vec::new();
             }
             if self.until >= deadline {
                 let description = format!(
-                    "after healing, the list of members says {listed:?}, but the leaders' configurations are {present:?}, {dead:?} are marked as dead, and {moving} sets of data are still moving"
+                    "after healing, the list of members says {listed:?}, but the leaders' configurations are {present:?}, {dead:?} are marked as dead, {spare:?} are not retired, and {moving} sets of data are still moving"
                 );
                 env.report_violation(Invariant::Liveness, description);
                 return Vec::new();

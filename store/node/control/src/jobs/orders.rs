@@ -4,7 +4,7 @@ use super::load::receiving;
 use super::runner::change_of;
 use super::transfer::check_members;
 use crate::coverage_points;
-use crate::interface::Cluster;
+use crate::interface::{Cluster, Survey};
 use crate::removal::{Removal, RemovalRefusal};
 use quorate_membership::{
     CatalogChange, Job, JobId, Load, Member, MemberCommand, MemberRefusal, MemberStep, MergeMode,
@@ -267,7 +267,7 @@ pub fn cancel(cluster: &Cluster<'_>, id: JobId) -> Result<Option<CatalogChange>,
     let members = match job.task {
         Task::Replace { new, .. } if cluster.metadata.present.contains_key(&new) => {
             let removal = Removal::new(cluster, new);
-            removal.check(false)?;
+            removal.check(&Survey::new(), false)?;
             let is_silent = !cluster.liveness.responds(new);
             removal.risk_of_lost_writes().filter(|_| is_silent).map_or(Ok(()), Err)?;
             Some(MemberStep::Remove { id: new, abandons: false })

@@ -96,7 +96,7 @@ fn next_step(
     }
 
     let removal = Removal::new(cluster, old);
-    match removal.check(is_forced) {
+    match removal.check(survey, is_forced) {
         Err(refusal @ RemovalRefusal::TooFewReplicas { .. }) => {
             return Err(Wait::Operator(refusal.to_string()));
         }

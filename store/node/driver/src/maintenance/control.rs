@@ -1,10 +1,12 @@
 //! Runs the [`Controller`] of this node, and carries out its effects.
 
+use crate::observe::recovery_report::RecoveryReport;
 use crate::requests::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::runtime::handle::Handle;
 use crate::runtime::shard_handle::ShardHandle;
 use quorate_control::{
-    Cluster, Controller, Effect, Input, Liveness, Notice, Options, Outcome, Report, Work,
+    Cluster, Controller, Disk, Effect, Input, Liveness, Need, Notice, Options, Outcome, Report,
+    Survey, Work, need_for,
 };
 use quorate_kv::{Command, Envelope};
 use quorate_membership::{ClusterMetadata, ClusterVersion, Member, MemberCommand, Withheld};
@@ -76,6 +78,27 @@ impl Handle {
         self.inner.shared.withheld.hold().clone()
     }
 
+    /// Why replaced members are not retired. Empty unless this node leads the default keyspace.
+    #[must_use]
+    pub fn needed_members(&self) -> BTreeMap<NodeId, Need> {
+        self.inner.shared.needs.hold().clone()
+    }
+
+    /// New reports of all members that respond, including this node.
+    pub async fn survey(&self) -> Survey {
+        let report = |(id, own): (NodeId, RecoveryReport)| {
+            let RecoveryReport { capacity, groups, archived, damaged, lone_writes, .. } = own;
+            (id, Report { capacity, groups, archived, damaged, lone_writes })
+        };
+        self.recovery_reports(false).await.into_iter().map(report).collect()
+    }
+
+    /// Asks all members, and then [`need_for`].
+    pub(crate) async fn need_for(&self, disk: Disk) -> Option<Need> {
+        let survey = self.survey().await;
+        self.with_cluster(self.metadata(), |cluster| need_for(cluster, &survey, disk))
+    }
+
     /// The shard with this id and its keyspace, which takes requests even if it serves no clients.
     fn for_job(&self, shard: GroupId) -> Result<(Keyspace, Arc<ShardHandle>), RequestFailure> {
         let registry = self.inner.registry.load();
@@ -88,20 +111,7 @@ impl Handle {
 
     pub(crate) async fn work(&self, work: Work) -> Result<Outcome, RequestFailure> {
         Ok(match work {
-            Work::Survey => {
-                let reports = self.recovery_reports(false).await.into_iter();
-                let reports = reports.map(|(id, own)| {
-                    (
-                        id,
-                        Report {
-                            capacity: own.capacity,
-                            groups: own.groups,
-                            archived: own.archived,
-                        },
-                    )
-                });
-                Outcome::Survey(reports.collect())
-            }
+            Work::Survey => Outcome::Survey(self.survey().await),
             Work::Transfer { shard, request, quorum } => {
                 let (keyspace, shard) = self.for_job(shard)?;
                 Outcome::Transfer(keyspace.transfer(&shard, request, quorum).await?)
@@ -181,6 +191,7 @@ fn step(
         controller.step(node.inner.clock.now(), cluster, input, &mut effects);
     });
     node.inner.shared.withheld.hold().clone_from(controller.withheld());
+    node.inner.shared.needs.hold().clone_from(controller.needs());
     (controller, effects)
 }
 

@@ -8,7 +8,7 @@ use crate::observe::integrity::ScrubReport;
 use crate::observe::monitoring::Message;
 use crate::runtime::handle::Handle;
 use crate::runtime::shared::NodeFailure;
-use quorate_control::{OwnData, can_delete_quarantined_files, has_handed_over, next_refetch};
+use quorate_control::{Disk, next_refetch};
 use quorate_node::ReplicaStatus;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_recovery::AwaitedCatalog;
@@ -72,28 +72,6 @@ impl Handle {
         ids.any(|id| self.inner.shared.integrity.give_up(id))
     }
 
-    /// See [`can_delete_quarantined_files`].
-    pub(crate) fn can_delete_quarantined_files(&self) -> bool {
-        // The shards are read last, so that they are at least as new as the declarations.
-        self.with_cluster(self.metadata(), |cluster| {
-            can_delete_quarantined_files(cluster, self.own_data())
-        })
-    }
-
-    fn own_data(&self) -> OwnData {
-        let mut data = OwnData {
-            has_damaged_tables: !self.damaged_tables().is_empty(),
-            lacks_writes: !self.scrub_report().missing.is_empty(),
-            ..OwnData::default()
-        };
-        for shard in self.inner.registry.load().shards.values() {
-            let status = shard.group.status.borrow();
-            data.has_damaged_shard |= status.damage.is_some();
-            data.lacks_leader |= shard.group.has_leader && status.leader.is_none();
-        }
-        data
-    }
-
     /// Adds the damage that reads of tables have met to the report.
     pub(crate) fn note_table_damage(&self) {
         let integrity = &self.inner.shared.integrity;
@@ -147,14 +125,6 @@ impl Handle {
         }
     }
 
-    /// See [`has_handed_over`].
-    fn has_handed_over(&self) -> bool {
-        let metadata = self.metadata();
-        let has_lone_writes =
-            |id: &GroupId| self.replica_of(*id).is_some_and(|replica| replica.has_lone_writes);
-        has_handed_over(&metadata, self.inner.me, || metadata.replicas.keys().any(has_lone_writes))
-    }
-
     fn replica_of(&self, shard: GroupId) -> Option<ReplicaStatus> {
         self.inner.registry.load().shards.get(&shard)?.group.redis().replica.clone()
     }
@@ -188,7 +158,8 @@ pub async fn run(node: Handle) {
     let mut secured = (false, 0);
     loop {
         let _ = timeout(INTERVAL, superseded.wait_for(Option::is_some)).await;
-        if node.has_handed_over() {
+        let me = node.inner.me;
+        if node.metadata().is_retired(me) && node.need_for(Disk::Of(me)).await.is_none() {
             node.inner.peer_directory.on_superseded(
                 "its disk was replaced, and other members have its writes now".to_owned(),
             );

@@ -92,17 +92,25 @@ impl Handle {
             RecoveryReport { capacity: self.capacity(), archived, ..RecoveryReport::default() };
         report.scrub = self.inner.shared.integrity.report.hold().clone();
         report.copies.damaged = self.inner.shared.integrity.damaged_tables().into_keys().collect();
-        report.is_damaged = !report.copies.damaged.is_empty()
-            || !report.scrub.missing.is_empty()
-            || self.inner.shared.integrity.has_damaged_segments.load(Ordering::Relaxed)
-            || registry.shards.values().any(|shard| shard.group.status.borrow().damage.is_some());
+
+        let damaged_shards = registry
+            .shards
+            .iter()
+            .filter(|(_, shard)| shard.group.status.borrow().damage.is_some());
+        let damaged = report.copies.damaged.iter().chain(report.scrub.missing.keys());
+        report.damaged =
+            damaged.chain(damaged_shards.map(|(id, _)| id)).map(|id| id.keyspace()).collect();
+        report.is_damaged = !report.damaged.is_empty()
+            || self.inner.shared.integrity.has_damaged_segments.load(Ordering::Relaxed);
 
         let mut listing = Vec::new();
         for (group, shard) in &registry.shards {
-            let has_replica =
-                shard.group.redis().replica.as_ref().is_some_and(|replica| replica.has_data);
-            if has_replica {
+            let replica = shard.group.redis().replica.clone();
+            if replica.as_ref().is_some_and(|replica| replica.has_data) {
                 report.copies.shards.insert(*group);
+            }
+            if replica.is_some_and(|replica| replica.has_lone_writes) {
+                report.lone_writes.insert(*group);
             }
 
             // The rest concerns only Raft groups.

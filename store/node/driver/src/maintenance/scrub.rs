@@ -191,26 +191,38 @@ impl Scrubber {
 
     /// Deletes the files that were set aside, once no shard can need them.
     fn delete_quarantined_files(&self) {
-        if !self.node.can_delete_quarantined_files() {
+        let mut paths = Vec::new();
+        for dir in DataDir::parts(&self.dir).iter().chain([&self.dir]) {
+            let names = self.disk.list(dir).unwrap_or_default();
+            paths.extend(names.iter().filter(|name| is_set_aside(name)).map(|name| dir.join(name)));
+        }
+        if paths.is_empty() {
             return;
         }
-        for dir in DataDir::parts(&self.dir).iter().chain([&self.dir]) {
-            for name in
-                self.disk.list(dir).unwrap_or_default().iter().filter(|name| is_set_aside(name))
-            {
-                let path = dir.join(name);
-                match if path.is_dir() {
-                    std::fs::remove_dir_all(&path)
-                } else {
-                    std::fs::remove_file(&path)
-                } {
-                    Ok(()) => tracing::info!(
-                        ?path,
-                        "deleted data that was set aside, because this node is repaired"
-                    ),
-                    Err(error) => {
-                        tracing::warn!(?path, %error, "cannot delete data that was set aside");
-                    }
+
+        // The survey needs timers, and this thread has no runtime.
+        let runtime = match tokio::runtime::Builder::new_current_thread().enable_time().build() {
+            Ok(runtime) => runtime,
+            Err(error) => return tracing::warn!(%error, "cannot ask whether old data is needed"),
+        };
+        if let Some(need) = runtime.block_on(self.node.need_for(quorate_control::Disk::Quarantined))
+        {
+            return tracing::info!(?need, "kept data that was set aside, because it may be needed");
+        }
+
+        for path in paths {
+            let deleted = if path.is_dir() {
+                std::fs::remove_dir_all(&path)
+            } else {
+                std::fs::remove_file(&path)
+            };
+            match deleted {
+                Ok(()) => tracing::info!(
+                    ?path,
+                    "deleted data that was set aside, because this node is repaired"
+                ),
+                Err(error) => {
+                    tracing::warn!(?path, %error, "cannot delete data that was set aside");
                 }
             }
         }

@@ -23,6 +23,10 @@ pub struct RecoveryReport {
     pub archived: BTreeSet<GroupId>,
     /// Whether a replica is damaged, and not repaired yet.
     pub is_damaged: bool,
+    /// As [`quorate_control::Report::damaged`].
+    pub damaged: BTreeSet<GroupId>,
+    /// As [`quorate_control::Report::lone_writes`].
+    pub lone_writes: BTreeSet<GroupId>,
     pub copies: quorate_control::Copies,
     pub scrub: crate::observe::integrity::ScrubReport,
 }
@@ -36,7 +40,9 @@ pub struct PreparedTransaction {
 }
 
 layout! {
-    struct RecoveryReport { capacity, groups, keys, prepared, archived, is_damaged, copies, scrub }
+    struct RecoveryReport {
+        capacity, groups, keys, prepared, archived, is_damaged, damaged, lone_writes, copies, scrub
+    }
     struct PreparedTransaction { coordinator, keys }
 }
 

@@ -379,6 +379,8 @@ pub struct NodeShared {
     pub metadata: watch::Sender<Option<Arc<ClusterMetadata>>>,
     /// As [`Controller::withheld`](quorate_control::Controller::withheld).
     pub withheld: Mutex<BTreeMap<NodeId, Withheld>>,
+    /// As [`Controller::needs`](quorate_control::Controller::needs).
+    pub needs: Mutex<BTreeMap<NodeId, quorate_control::Need>>,
     /// `None` without a continuous backup.
     pub backup: Mutex<Option<BackupProgress>>,
 }
@@ -442,6 +444,7 @@ impl NodeShared {
             backup: Mutex::default(),
             metadata: watch::Sender::default(),
             withheld: Mutex::default(),
+            needs: Mutex::default(),
             monitor,
         }
     }

@@ -844,6 +844,7 @@ impl Group {
             term: raft.term().max(self.leader().0),
             last: (raft.term_at(last_index).unwrap_or_default(), last_index),
             members: raft.configuration().clone(),
+            has_committed_members: raft.configuration_index() <= raft.commit(),
             is_redis: self.forwarding.is_some(),
             has_copy: last_index > LogIndex(0) && !raft.lacks_data() && !raft.is_damaged(),
             range_end: self.splits.range_end(),

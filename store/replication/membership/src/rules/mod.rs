@@ -89,6 +89,8 @@ impl ClusterMetadata {
             MemberCommand::Rebalance => list.move_groups(Movable::All),
             MemberCommand::Add { member } => list.add(member)?,
             MemberCommand::Remove { id } => list.remove(*id)?,
+            MemberCommand::Retire { id } => list.retire(*id)?,
+            MemberCommand::Reinstate { id } => list.reinstate(*id),
             MemberCommand::Abandon { id } => {
                 list.member(*id)?;
                 return if list.abandon(*id) { Ok(list) } else { Err(MemberRefusal::LastReplica) };

@@ -18,7 +18,8 @@ const RETRY_NS: u64 = 50 * MS;
 impl World {
     /// Starts `id` if it is down and may return.
     pub(crate) fn restart(&mut self, id: NodeId) {
-        if self.hosts.is_up(id) || !self.hosts[&id].can_start() || self.recovery.is_off(id) {
+        let is_off = self.recovery.is_off(id) || self.healing.is_hidden(id);
+        if self.hosts.is_up(id) || !self.hosts[&id].can_start() || is_off {
             return;
         }
         self.counts.starts += 1;

@@ -218,7 +218,7 @@ impl World {
     }
 
     /// The reports of the members that respond to `id`.
-    fn survey(&mut self, id: NodeId) -> Survey {
+    pub(crate) fn reports(&self, id: NodeId) -> Survey {
         let members = self.env.checks.members();
         let report = |other: NodeId| {
             let responds = self.are_connected(id, other) && !self.hosts.is_paused(other);
@@ -239,9 +239,27 @@ impl World {
                 .filter(|(_, history)| !history.windows().is_empty())
                 .map(|(id, _)| *id)
                 .collect();
-            Some((other, Report { capacity, groups: groups.collect(), archived }))
+
+            let replicas = || running.workers.replicas().map(quorate_node::Replica::status);
+            let damaged_groups = running.workers.groups().filter(|group| group.damage().is_some());
+            let damaged = replicas().filter(|replica| replica.is_damaged);
+            let damaged = damaged
+                .map(|replica| replica.group.keyspace())
+                .chain(damaged_groups.map(|group| group.id().keyspace()))
+                .collect();
+            let lone_writes = replicas().filter(|replica| replica.has_lone_writes);
+            let lone_writes = lone_writes.map(|replica| replica.group).collect();
+            Some((
+                other,
+                Report { capacity, groups: groups.collect(), archived, damaged, lone_writes },
+            ))
         };
-        let mut survey: Survey = self.hosts.ids().into_iter().filter_map(report).collect();
+        self.hosts.ids().into_iter().filter_map(report).collect()
+    }
+
+    /// The same for the controller of `id`. Some of them are old.
+    fn survey(&mut self, id: NodeId) -> Survey {
+        let mut survey = self.reports(id);
         let earlier = std::mem::replace(&mut self.control(id).reports, survey.clone());
         for (other, old) in earlier {
             if self.env.timeline.decide(Topic::Control, id).chance(1, 2) {
