@@ -3,7 +3,7 @@
 #[cfg(feature = "injected-bugs")]
 use quorate_sim::bugs;
 use quorate_sim::draw::{DrawOptions, Feature, draw};
-use quorate_sim::run;
+use quorate_sim::{Scenario, run};
 use quorate_types::Bug;
 
 #[cfg(feature = "injected-bugs")]
@@ -52,6 +52,12 @@ fn seeds_that_have_found_faults_heal() {
 #[test]
 fn a_lost_write_before_a_damaged_batch_is_noticed() {
     assert_eq!(run(&draw(11_119, &DrawOptions::with([])), false).violation, None);
+}
+
+#[test]
+fn a_volume_that_returns_while_its_successor_starts_keeps_its_node_a_member() {
+    let scenario = Scenario::from_toml(include_str!("volume-returns-early.toml"));
+    assert_eq!(run(&scenario.expect("a valid scenario"), false).violation, None);
 }
 
 /// Five nodes and shards on three of them. Two nodes start without their volumes in odd seeds.

@@ -107,7 +107,9 @@ fn has_returned(cluster: &Cluster<'_>, survey: &Survey, id: NodeId) -> bool {
     survey.contains_key(&id) && cluster.metadata.successors(id).last().is_some_and(is_gone)
 }
 
-/// Removes a successor that has never started, if its old member is back.
+/// Reinstates a member that is back before its successor has started.
+///
+/// A removal of the successor could follow its start in the log, and leave the node without any id.
 pub(crate) fn obsolete_successor(cluster: &Cluster<'_>) -> Option<MemberCommand> {
     let metadata = &cluster.metadata;
     if !cluster.leads || cluster.declarations.version() < metadata.catalog.version {
@@ -119,9 +121,6 @@ pub(crate) fn obsolete_successor(cluster: &Cluster<'_>) -> Option<MemberCommand>
             && member.replaces.is_some_and(is_back)
             && !cluster.liveness.responds(member.id)
     };
-    metadata
-        .present
-        .values()
-        .find(is_obsolete)
-        .map(|member| MemberCommand::Remove { id: member.id })
+    let obsolete = metadata.present.values().find(is_obsolete)?;
+    obsolete.replaces.map(|id| MemberCommand::Reinstate { id })
 }

@@ -52,8 +52,8 @@ pub enum MemberCommand {
     Remove { id: NodeId },
     /// Removes a member that was replaced. Does nothing if it was reinstated or removed meanwhile.
     Retire { id: NodeId },
-    /// The disk of a replaced member is back, so it changes places with its successor. Does nothing
-    /// unless both are members.
+    /// The disk of a member is back. It changes places with its latest successor, if both are
+    /// members. A successor that has never started is removed.
     Reinstate { id: NodeId },
     /// Gives up the data of leaderless keyspaces, or of their shards, that only this member has.
     /// They start again, empty, on other members. Then the member can be removed.

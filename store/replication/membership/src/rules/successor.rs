@@ -102,17 +102,20 @@ impl ClusterMetadata {
 
     pub(crate) fn reinstate(&mut self, id: NodeId) {
         let successors: Vec<NodeId> = self.successors(id).collect();
-        let latest = successors.last().and_then(|latest| self.present.get(latest));
+        let latest = self.present.get(successors.last().unwrap_or(&id));
         let (Some(old), Some(latest)) = (self.present.get(&id).cloned(), latest.cloned()) else {
             return;
         };
 
-        // A further successor that has not started would share the address, and displace nobody.
+        // A successor that has not started has no data, and would share the address.
         let waiting = self.present.values().find(|member| member.replaces == Some(latest.id));
         if let Some(waiting) = waiting.cloned() {
             assert!(!waiting.has_started(), "the latest successor is not replaced");
             self.present.remove(&waiting.id);
             self.removed.insert(waiting.id, waiting);
+        }
+        if latest.id == id {
+            return;
         }
 
         // The member moves to the end of the chain, so all others stay replaced.
@@ -175,6 +178,20 @@ mod tests {
 
         for late in [MemberCommand::Retire { id }, MemberCommand::Reinstate { id }] {
             assert_eq!(list.apply(&late).as_ref(), Ok(&list));
+        }
+    }
+
+    /// The proposer cannot know whether an earlier entry of the log starts the successor.
+    #[test]
+    fn a_disk_that_returns_is_the_member_whether_or_not_its_successor_has_started() {
+        let waiting = add(&replaced_twice(), 4, 5);
+        let member = Member::new(NodeId(5), "n2", "");
+        let started = waiting.apply(&MemberCommand::Publish { member }).unwrap();
+
+        for (list, replaced) in [(waiting, vec![2, 3]), (started, vec![2, 3, 5])] {
+            let list = list.apply(&MemberCommand::Reinstate { id: NodeId(4) }).unwrap();
+            assert_eq!((ids(list.voters()), ids(list.replaced())), (vec![1, 4], replaced));
+            assert_eq!(list.member_at(ADDRESS).map(|member| member.id), Some(NodeId(4)));
         }
     }
 
