@@ -141,6 +141,8 @@ def disk_unmounted(cluster, machine):
     machine.stop()
     machine.mounted = machine.disk
     machine.start()
+    machine.wait_until_started()
+    remove_lost_member(cluster, machine)
 
 
 @condition()
