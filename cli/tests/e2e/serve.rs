@@ -5,6 +5,8 @@ use crate::harness::process::{Process, free_address, quorate, run, start, take_t
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::os::unix::net::UnixDatagram;
+use std::time::Duration;
 
 #[test]
 fn serve_refuses_a_directory_of_another_cluster_or_node() {
@@ -47,6 +49,46 @@ fn serve_refuses_a_directory_of_another_cluster_or_node() {
         assert!(said.contains(reason), "{said}");
     }
     start_both();
+}
+
+/// A follower knows its leader some seconds before it can tell that it has caught up.
+#[test]
+fn a_node_is_ready_once_it_has_told_systemd_so() {
+    let _turn = take_turn();
+    let dir = tempfile::tempdir().unwrap();
+    let members = format!("n1={},n2={}", free_address(), free_address());
+    let nodes = ["n1", "n2"].map(|name| {
+        let file = |extension: &str| dir.path().join(name).with_extension(extension);
+        let systemd = UnixDatagram::bind(file("notify")).unwrap();
+        systemd.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+
+        let endpoint = free_address();
+        let mut command = quorate();
+        command.args([
+            "serve",
+            "--name",
+            name,
+            "--cluster",
+            &members,
+            "--listen-client",
+            &endpoint,
+        ]);
+        command.arg("--data-dir").arg(file("data")).env("NOTIFY_SOCKET", file("notify"));
+        (Process::start(&mut command, &file("log")), systemd, endpoint)
+    });
+
+    for (_, systemd, endpoint) in &nodes {
+        let mut notice = [0; 100];
+        while !notice.starts_with(b"READY=1") {
+            systemd.recv(&mut notice).expect("the node gets ready");
+        }
+
+        let mut connection = TcpStream::connect(endpoint).unwrap();
+        connection.write_all(b"GET /readyz/caught_up HTTP/1.0\r\n\r\n").unwrap();
+        let mut response = String::new();
+        connection.read_to_string(&mut response).unwrap();
+        assert!(response.ends_with("\r\nok\n"), "{response}");
+    }
 }
 
 #[test]

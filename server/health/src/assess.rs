@@ -132,6 +132,7 @@ fn of_node(member: &Member<'_>, keyspaces: &[Keyspace<'_>], findings: &[Finding]
         state: member.state,
         severity: findings.iter().filter(is_about).map(|finding| finding.severity).max(),
         responds: member.status.is_some(),
+        is_starting: member.status.is_some_and(|status| status.is_starting),
         lag: (member.state == NodeState::Up).then_some(lag),
     }
 }

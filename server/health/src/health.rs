@@ -61,6 +61,8 @@ pub struct NodeHealth {
     pub severity: Option<Severity>,
     /// Whether its status has arrived.
     pub responds: bool,
+    /// Whether it reports that it has not caught up since its start. It is not ready until then.
+    pub is_starting: bool,
     /// The log entries or updates that it lacks, over the shards that it keeps. Those of the last
     /// seconds do not count. `None` if it is not up.
     pub lag: Option<u64>,

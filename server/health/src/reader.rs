@@ -111,6 +111,7 @@ fn of_keyspaces(status: &NodeStatus, names: &BTreeSet<String>) -> NodeStatus {
         cluster_version: status.cluster_version,
         unix_s: status.unix_s,
         uptime_ms: status.uptime_ms,
+        is_starting: status.is_starting,
         failure: hidden(&status.failure),
         cut_off_ms: status.cut_off_ms,
         rejoined_ms: status.rejoined_ms,

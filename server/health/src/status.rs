@@ -22,6 +22,8 @@ pub struct NodeStatus {
     /// In seconds, by the clocks of most members.
     pub unix_s: u64,
     pub uptime_ms: u64,
+    /// Whether it has not caught up since its start, and so is not ready.
+    pub is_starting: bool,
     /// Why it has stopped serving requests.
     pub failure: Option<String>,
     /// The initial members that it waits for, before it takes part in a new cluster.

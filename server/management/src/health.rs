@@ -1,5 +1,6 @@
 //! `/health`, `/livez` and `/readyz`, compatible with etcd.
 
+use crate::monitor;
 use http::request::Parts;
 use http::{StatusCode, Uri};
 use quorate_driver::{Freshness, Keyspace, RequestOptions, ShardHandle};
@@ -16,13 +17,9 @@ use quorate_node::declaration::Data;
 use quorate_types::LogIndex;
 use std::fmt::Write;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 /// Some tools look for this text.
 const NO_LEADER: &str = "RAFT NO LEADER";
-/// How often a starting node asks the others at most.
-const CATCHING_UP_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Check {
@@ -67,20 +64,17 @@ impl Check {
 
 /// Fails from the start of the node until it has once had the data of all its shards.
 async fn caught_up(server: &Arc<Server>) -> Result<(), CallError> {
-    let has_caught_up = &server.options.monitor.has_caught_up;
-    if has_caught_up.load(Ordering::Relaxed) {
+    if *server.options.monitor.has_caught_up.borrow() {
         return Ok(());
     }
-    let collected = crate::monitor::collect_within(server, CATCHING_UP_INTERVAL).await;
-    let lagging = quorate_health::lagging_shards(&collected.own, &collected.others);
-    if lagging > 0 {
-        return Err(CallError::unavailable(format!(
+
+    let collected = monitor::collect_within(server, monitor::CATCHING_UP_INTERVAL).await;
+    match monitor::note_progress(server, &collected) {
+        0 => Ok(()),
+        lagging => Err(CallError::unavailable(format!(
             "{lagging} of its shards may lack data that other nodes have"
-        )));
+        ))),
     }
-    // Without a majority, it has not seen what the others have.
-    has_caught_up.fetch_or(server.default_keyspace().has_leader(), Ordering::Relaxed);
-    Ok(())
 }
 
 /// Whether a keyspace has an alarm of this type. Only the default keyspace counts when it is full:

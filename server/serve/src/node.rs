@@ -331,7 +331,9 @@ impl Args {
             served.serve_redis(&handle, port, tls)?;
         }
         let addresses = endpoints.urls(client_tls.is_some());
-        let opening = tokio::spawn(open_ports(&handle, initial_root, open, &addresses));
+        let has_caught_up = serving.monitor.has_caught_up.subscribe();
+        let opening = open_ports(&handle, initial_root, open, &addresses, has_caught_up);
+        let opening = tokio::spawn(opening);
 
         let nodes = [handle];
         let outcome = tokio::select! {
@@ -401,6 +403,7 @@ fn open_ports(
     initial_root: Option<InitialRoot>,
     open: watch::Sender<bool>,
     addresses: &str,
+    has_caught_up: watch::Receiver<bool>,
 ) -> impl Future<Output = ()> + use<> {
     let default = node.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
     let name = node.name();
@@ -419,7 +422,7 @@ fn open_ports(
         // A new cluster gets its keyspaces from its first leader.
         let _ = node.generations().wait_for(|_| node.declarations().version() > 0).await;
     };
-    announce(status, opening, line)
+    announce(status, opening, line, has_caught_up)
 }
 
 /// The parts of a node's configuration that other commands need.

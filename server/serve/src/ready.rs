@@ -1,8 +1,8 @@
-//! Reports when a node can serve requests: on standard output, in the log, and to systemd, because
-//! unit files for etcd have `Type=notify`.
+//! Reports how far the start of a node is.
 //!
-//! Requests fail without a leader. So a node is not ready until it knows one, even if its ports are
-//! open.
+//! Requests fail without a leader, even if the ports are open. Standard output and the log say when
+//! the node knows one. systemd is told only when the node has also caught up, as `/readyz` is: a
+//! script that restarts one node after the other continues then.
 
 use quorate_node::ShardStatus;
 use std::ffi::OsStr;
@@ -17,11 +17,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The variable with systemd's socket.
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
-/// Waits until there is a leader and `opening` has admitted clients, then prints `line`.
+/// Waits until there is a leader and `opening` has admitted clients, then prints `line`. Notifies
+/// systemd once the node `has_caught_up`.
 pub(crate) async fn announce(
     mut status: watch::Receiver<ShardStatus>,
     opening: impl Future<Output = ()>,
     line: String,
+    mut has_caught_up: watch::Receiver<bool>,
 ) {
     let warning = async {
         if tokio::time::timeout(TIMEOUT, has_leader(&mut status)).await.is_err() {
@@ -37,7 +39,12 @@ pub(crate) async fn announce(
     tracing::info!("ready to serve client requests");
     // The process that started this node may have closed the pipe.
     let _ = writeln!(io::stdout(), "{line}");
-    notify_systemd("READY=1");
+
+    notify_systemd("STATUS=catching up with the other nodes");
+    if has_caught_up.wait_for(|has_caught_up| *has_caught_up).await.is_ok() {
+        tracing::info!("caught up with the other nodes");
+        notify_systemd("READY=1\nSTATUS=");
+    }
 }
 
 /// Waits for a leader. Returns false if the node stops before.

@@ -322,9 +322,12 @@ fn node_rows(survey: &Survey) -> Vec<[String; 9]> {
 
 /// The state of a member, with the error of its endpoint.
 fn state(node: &NodeHealth, error: Option<&str>) -> String {
-    // No other member misses it yet, but nothing shows that it runs.
-    let state =
-        if node.state == NodeState::Up && !node.responds { "unknown" } else { node.state.name() };
+    let state = match node.state {
+        // No other member misses it yet, but nothing shows that it runs.
+        NodeState::Up if !node.responds => "unknown",
+        NodeState::Up if node.is_starting => "starting",
+        state => state.name(),
+    };
     error.map_or(state.to_owned(), |error| format!("{state}, does not respond here: {error}"))
 }
 
@@ -448,6 +451,13 @@ mod tests {
             vec![gone, up("n2:1", "n2"), up("localhost:1", "n1"), up("n1:1", "n1")],
             relayed,
         )
+    }
+
+    #[test]
+    fn a_node_is_not_shown_as_up_before_it_is_ready() {
+        let starting = NodeStatus { is_starting: true, ..status("n3", 0) };
+        let rows = node_rows(&survey(0, vec![starting]));
+        assert_eq!(rows[3][8], "starting, does not respond here: refused");
     }
 
     #[test]

@@ -3,9 +3,9 @@
 use quorate_health::{Finding, Health, NodeStatus, Reader, Tracker, assess};
 use quorate_types::Lock;
 use std::fmt;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
+use tokio::sync::watch;
 
 /// The health of a node and its cluster. The ports of a node share it.
 #[derive(Default)]
@@ -16,8 +16,9 @@ pub struct Monitor {
     pub collected: tokio::sync::Mutex<Option<Arc<Collected>>>,
     /// Finding this out can take long, because it resolves names.
     pub is_exposed: OnceLock<bool>,
-    /// Whether the node has once had the data of all its shards since its start.
-    pub has_caught_up: AtomicBool,
+    /// Whether the node has once had the data of all its shards since its start. `/readyz`, the
+    /// node's status and the notice to systemd all follow it.
+    pub has_caught_up: watch::Sender<bool>,
     /// What the program that runs the node has last found in its files.
     pub start_obstacles: Mutex<Vec<String>>,
 }

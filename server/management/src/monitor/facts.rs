@@ -89,6 +89,7 @@ pub(super) fn status(server: &Server) -> NodeStatus {
             left_ms: ms(left),
             has_reads: handle.pubsub().pause_left(true).is_some(),
         }),
+        is_starting: !*options.monitor.has_caught_up.borrow(),
         is_exposed: options.monitor.is_exposed.get() == Some(&true),
         members: of_members(server, members, default.members(), &names),
         keyspaces: handle.keyspaces().map(of_keyspace).collect(),

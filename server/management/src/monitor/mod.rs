@@ -1,7 +1,8 @@
 //! Observes this node once per second, and collects the statuses of all members for readers.
 //!
 //! **Invariant:** it decides nothing; [`quorate_health`] does. Members are asked at most once per
-//! [`KEPT_FOR`], however many readers there are, and not at all without readers.
+//! [`KEPT_FOR`], however many readers there are, and not at all without readers. Only a node that
+//! has not caught up since its start asks more often, and by itself.
 
 mod facts;
 mod keyspaces;
@@ -19,18 +20,46 @@ use tokio::time::MissedTickBehavior;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const KEPT_FOR: Duration = Duration::from_secs(1);
+/// How often a starting node asks the others for its readers at most.
+pub(crate) const CATCHING_UP_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Observes the node until it is dropped, unless another port does so.
 pub(crate) async fn observe(server: Arc<Server>) {
     let monitor = server.options.monitor.clone();
     let _observing = monitor.observing.lock().await;
-    let mut ticks = tokio::time::interval(INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     facts::resolve_exposure(&server);
-    loop {
-        ticks.tick().await;
-        blocking(&server, observe_once).await;
+
+    let observing = async {
+        let mut ticks = tokio::time::interval(INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            blocking(&server, observe_once).await;
+        }
+    };
+    tokio::join!(observing, catch_up(&server));
+}
+
+/// Ends when the node has caught up, whether or not anybody asks.
+async fn catch_up(server: &Arc<Server>) {
+    let mut pause = CATCHING_UP_INTERVAL;
+    while !*server.options.monitor.has_caught_up.borrow() {
+        tokio::time::sleep(pause).await;
+        if server.default_keyspace().has_leader() {
+            note_progress(server, &*collect_now(server).await);
+            pause = INTERVAL.min(2 * pause);
+        }
     }
+}
+
+/// The number of shards that this node waits for. Records it if the node has caught up.
+pub(crate) fn note_progress(server: &Server, collected: &Collected) -> usize {
+    let lagging = quorate_health::lagging_shards(&collected.own, &collected.others);
+    // Without a majority, it has not seen what the others have.
+    if lagging == 0 && server.default_keyspace().has_leader() {
+        server.options.monitor.has_caught_up.send_replace(true);
+    }
+    lagging
 }
 
 fn observe_once(server: &Server) {
@@ -99,12 +128,16 @@ pub(crate) async fn collect_within(server: &Arc<Server>, max_age: Duration) -> A
     if let Some(collected) = newest.as_ref().filter(|collected| collected.at.elapsed() < max_age) {
         return collected.clone();
     }
+    newest.insert(collect_now(server).await).clone()
+}
+
+async fn collect_now(server: &Arc<Server>) -> Arc<Collected> {
     let encoded = server.handle.member_statuses().await;
     let collected = blocking(server, move |server| {
         let others = encoded.iter().filter_map(|json| serde_json::from_slice(json).ok()).collect();
         Collected::new(Instant::now(), current(server), others)
     });
-    newest.insert(collected.await).clone()
+    collected.await
 }
 
 pub(crate) fn json(value: &impl serde::Serialize) -> Bytes {
