@@ -22,8 +22,10 @@ pub fn assess(statuses: &[NodeStatus], unreached: &[Unreached]) -> Health {
     let findings = sorted_findings(&cluster, &keyspaces);
     let nodes =
         cluster.members.values().map(|member| of_node(member, &keyspaces, &findings)).collect();
-    let keyspaces =
-        keyspaces.iter().map(|keyspace| of_keyspace(&cluster, keyspace, &findings)).collect();
+    let keyspaces = keyspaces
+        .iter()
+        .map(|keyspace| of_keyspace(&cluster, &keyspaces, keyspace, &findings))
+        .collect();
     Health {
         events: crate::events::merged(&cluster),
         ..summarized(cluster.unix_s, nested(&cluster, findings), nodes, keyspaces)
@@ -139,6 +141,7 @@ fn of_node(member: &Member<'_>, keyspaces: &[Keyspace<'_>], findings: &[Finding]
 
 fn of_keyspace(
     cluster: &Cluster<'_>,
+    keyspaces: &[Keyspace<'_>],
     keyspace: &Keyspace<'_>,
     findings: &[Finding],
 ) -> KeyspaceHealth {
@@ -152,7 +155,7 @@ fn of_keyspace(
         level: keyspace.declaration.level,
         severity,
         summary: impact(&refusing).unwrap_or_else(|| seen(keyspace).to_owned()),
-        tolerance: tolerance(cluster, keyspace),
+        tolerance: tolerance(cluster, keyspaces, keyspace),
         restorable: rules::restorable(cluster, keyspace),
         keys: shards.iter().map(|shard| shard.keys).sum(),
         len_bytes: shards.iter().map(|shard| shard.len_bytes).sum(),

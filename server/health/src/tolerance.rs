@@ -1,32 +1,53 @@
-//! What a keyspace can still lose: the minimum over its shards.
+//! What a keyspace can still lose: the minimum over its shards and those of `default`. Without
+//! `default`, no node is ready, and clients cannot log in.
 
 use crate::cluster::Cluster;
 use crate::health::Tolerance;
 use crate::keyspace::{Keyspace, Shard};
+use crate::status::ReplicaDamage;
 use crate::text::list;
+use quorate_node::declaration::DEFAULT_KEYSPACE;
 use std::collections::BTreeSet;
 
-pub fn tolerance(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Tolerance {
-    if !keyspace.shards.iter().all(|shard| shard.accepts_writes(cluster)) {
-        let summary = "It has lost more than it tolerates.".to_owned();
-        return Tolerance { nodes: None, regions: Vec::new(), summary };
-    }
+/// A write cannot count on a member that lacks data: it would wait until that has caught up.
+fn counts(cluster: &Cluster<'_>, shard: &Shard<'_>, node: &str) -> bool {
+    cluster.is_up(node)
+        && !shard.behind.contains_key(node)
+        && shard.damage.get(node) < Some(&ReplicaDamage::File)
+}
 
-    // A write cannot count on a member that lacks data: it would wait until that has caught up.
-    let counts = |shard: &Shard<'_>, node: &str| {
-        cluster.is_up(node)
-            && !shard.behind.contains_key(node)
-            && shard.damage.get(node) < Some(&crate::status::ReplicaDamage::File)
+/// How many nodes the shards of this keyspace alone can lose. `None` if they have lost too many.
+pub fn spare_nodes(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<u32> {
+    let spare = |shard: &Shard<'_>| shard.spare(|node| counts(cluster, shard, node)).unwrap_or(0);
+    let works = keyspace.shards.iter().all(|shard| shard.accepts_writes(cluster));
+    works.then(|| keyspace.shards.iter().map(spare).min().unwrap_or(0) as u32)
+}
+
+pub fn tolerance(
+    cluster: &Cluster<'_>,
+    keyspaces: &[Keyspace<'_>],
+    keyspace: &Keyspace<'_>,
+) -> Tolerance {
+    let exhausted = |nodes, summary: &str| Tolerance {
+        nodes,
+        regions: Vec::new(),
+        summary: summary.to_owned(),
     };
-    let spare =
-        keyspace.shards.iter().map(|shard| shard.spare(|node| counts(shard, node)).unwrap_or(0));
-    let nodes = spare.min().unwrap_or(0) as u32;
+    let Some(own) = spare_nodes(cluster, keyspace) else {
+        return exhausted(None, "It has lost more than it tolerates.");
+    };
+    let default = keyspaces.iter().find(|other| other.name == DEFAULT_KEYSPACE).unwrap_or(keyspace);
+    let Some(of_default) = spare_nodes(cluster, default) else {
+        return exhausted(Some(0), "It works, but `default` has lost more than it tolerates.");
+    };
+    let nodes = own.min(of_default);
 
     let survives = |lost: &[&str]| {
         let remains = |shard: &Shard<'_>, node: &str| {
-            counts(shard, node) && !lost.iter().any(|region| is_in(cluster, node, region))
+            counts(cluster, shard, node) && !lost.iter().any(|region| is_in(cluster, node, region))
         };
-        keyspace.shards.iter().all(|shard| shard.spare(|node| remains(shard, node)).is_some())
+        let mut shards = keyspace.shards.iter().chain(&default.shards);
+        shards.all(|shard| shard.spare(|node| remains(shard, node)).is_some())
     };
     let mut all = regions(cluster);
     // A region without a node that is up is lost already.
@@ -35,11 +56,14 @@ pub fn tolerance(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Tolerance {
     });
     let regions: Vec<&str> = all.iter().copied().filter(|region| survives(&[*region])).collect();
 
-    let of_nodes = match nodes {
+    let mut of_nodes = match nodes {
         0 => "It cannot lose another node".to_owned(),
         1 => "It can lose 1 more node".to_owned(),
         _ => format!("It can lose {nodes} more nodes"),
     };
+    if nodes < own {
+        of_nodes += ", because it needs `default`";
+    }
     let summary = match &regions[..] {
         _ if all.is_empty() => format!("{of_nodes}."),
         [] => format!("{of_nodes}. It cannot lose a region."),

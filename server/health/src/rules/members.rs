@@ -8,7 +8,7 @@ use crate::health::NodeState;
 use crate::keyspace::{Keyspace, Shard};
 use crate::status::EventKind;
 use crate::text::{list, time};
-use crate::tolerance::tolerance;
+use crate::tolerance::spare_nodes;
 
 /// Initial members start within this time, unless something is wrong.
 const FORMING_MS: u64 = 5_000;
@@ -105,9 +105,8 @@ fn absence(
     let stopped = names(keyspaces, |keyspace| {
         keyspace.shards.iter().any(|shard| is_affected(shard) && !shard.has_quorum(cluster))
     });
-    let at_risk = names(keyspaces, |keyspace| {
-        is_kept(keyspace) && tolerance(cluster, keyspace).nodes == Some(0)
-    });
+    let at_risk =
+        names(keyspaces, |keyspace| is_kept(keyspace) && spare_nodes(cluster, keyspace) == Some(0));
 
     let is_down = finding.kind == Kind::NodeDown;
     let mut impact = match (&stopped[..], &at_risk[..]) {

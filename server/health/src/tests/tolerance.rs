@@ -17,22 +17,40 @@ fn a_keyspace_can_lose_what_its_weakest_shard_can() {
         };
         assert_eq!(["default", "players", "carts", "visits"].map(of), expect);
     };
-    check(|_| {}, [Some(2), Some(1), Some(4), Some(1)]);
-    check(|world| world.stop(5, 9), [Some(1), Some(0), Some(3), Some(0)]);
+    check(|_| {}, [Some(2), Some(1), Some(2), Some(1)]);
+    check(|world| world.stop(5, 9), [Some(1), Some(0), Some(1), Some(0)]);
     check(
         |world| [4, 5].into_iter().for_each(|node| world.kill(node, 9)),
-        [Some(0), None, Some(2), None],
+        [Some(0), None, Some(0), None],
     );
-    check(|world| world.replica(2, 1).applied_index = 5, [Some(2), Some(0), Some(4), Some(1)]);
-    check(|world| world.replica(2, 3).applied_index = 5, [Some(2), Some(1), Some(4), Some(0)]);
+    check(|world| world.replica(2, 1).applied_index = 5, [Some(2), Some(0), Some(2), Some(1)]);
+    check(|world| world.replica(2, 3).applied_index = 5, [Some(2), Some(1), Some(2), Some(0)]);
     let learners = |world: &mut World| {
         world.shards(0, 0).for_each(|shard| shard.learners = shard.voters.split_off(3));
     };
-    check(learners, [Some(1), Some(1), Some(4), Some(1)]);
+    check(learners, [Some(1); 4]);
     let joint = |world: &mut World| {
         world.shards(0, 0).for_each(|shard| shard.outgoing_voters = vec![name(1), name(2)]);
     };
-    check(joint, [Some(0), Some(1), Some(4), Some(1)]);
+    check(joint, [Some(0); 4]);
+}
+
+#[test]
+fn no_keyspace_can_lose_more_than_default() {
+    let check = |killed: &[usize], expect: &str| {
+        let mut world =
+            World::new(7, &["shop level = 'linearizable', data = 'redis', replicas = 7"]);
+        world.shards(0, 0).for_each(|shard| shard.learners = shard.voters.split_off(5));
+        world.set_regions(&["us", "us", "eu", "eu", "eu", "ap", "ap"]);
+        killed.iter().for_each(|node| world.kill(*node, 9));
+        assert_eq!(world.health().keyspaces[1].tolerance.summary, expect);
+    };
+    check(
+        &[],
+        "It can lose 2 more nodes, because it needs `default`. Of the regions, it can lose only \
+         one of ap and us.",
+    );
+    check(&[3, 4, 5], "It works, but `default` has lost more than it tolerates.");
 }
 
 #[test]
