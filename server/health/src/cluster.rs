@@ -89,6 +89,12 @@ impl<'a> Cluster<'a> {
         self.state(name) == NodeState::Up
     }
 
+    /// Whether enough members are up for `quorate member recover`.
+    pub fn has_majority(&self) -> bool {
+        let started = self.members.values().filter(|member| member.listed.has_started).count();
+        2 * self.in_state(NodeState::Up).count() > started
+    }
+
     pub fn in_state(&self, state: NodeState) -> impl Iterator<Item = (&'a str, &Member<'a>)> {
         let members = self.members.iter().filter(move |(_, member)| member.state == state);
         members.map(|(name, member)| (*name, member))

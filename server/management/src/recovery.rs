@@ -1,27 +1,37 @@
 //! `/v1/recovery`: the plan of `quorate member recover`, and the start of its job. Only for root.
 //! [`Recovery::plan`] decides.
+//!
+//! If the default keyspace has no majority, it can neither confirm the user nor run a job. Then all
+//! remaining nodes confirm that none has newer users, and the request recovers that keyspace first.
 
 use crate::jobs::{self, JobInfo};
 use crate::request::parse;
 use axum::extract::Request;
 use http::StatusCode;
 use quorate_control::jobs::describe_obstacle;
-use quorate_driver::{AuditEvent, Member, RecoveryReport};
-use quorate_front_end::gate::Caller;
+use quorate_driver::{AuditEvent, AuditKind, Member, RecoveryReport};
+use quorate_front_end::audit;
+use quorate_front_end::gate::{Caller, Right};
 use quorate_front_end::http_request::body_of;
 use quorate_front_end::page::Page;
 use quorate_http::{
     ErrorCode, Operation, Response, Route, Routes, Topic, json_error, json_of, json_response,
 };
 use quorate_membership::{ClusterMetadata, Task};
-use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Keyspace, Level};
-use quorate_node::forced_recovery::{INDEX_GAP, Plan, Recovery, Verdict};
+use quorate_node::declaration::{DEFAULT_KEYSPACE, DEFAULT_WRITE_QUORUM, Keyspace, Level};
+use quorate_node::forced_recovery::{INDEX_GAP, Obstacle, Plan, Recovery, Verdict};
 use quorate_types::{GroupId, NodeId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 const REQUEST_LEN_MAX_BYTES: usize = 8 << 10;
+/// How long a request waits until the default keyspace works again, and how often it looks.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+const SURVEY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Action {
@@ -94,30 +104,34 @@ pub struct OpenTransaction {
     pub keys: Vec<String>,
 }
 
+/// What the remaining nodes report at one moment, and what follows from it.
+struct Situation {
+    list: Arc<ClusterMetadata>,
+    reports: BTreeMap<NodeId, RecoveryReport>,
+    plan: Plan,
+}
+
 pub(super) async fn respond(
     caller: Caller,
     _: Route<Action>,
     request: Request,
 ) -> Result<Page, Page> {
-    let server = caller.server.clone();
-    let server = &*server;
+    let server = &*caller.server;
     let (mut parts, body) = request.into_parts();
     let request: RecoveryRequest = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
-    let list = server.handle.default_keyspace().local_view().members().clone();
+
+    let synced = caller.sync_users().await;
+    caller.check(Right::UnconfirmedRoot)?;
     let recovery = Recovery {
-        lost: resolve(&list, &request.lost)?,
+        lost: resolve(server.handle.default_keyspace().local_view().members(), &request.lost)?,
         allows_empty: request.allow_empty,
         index_gap: INDEX_GAP,
     };
-    let reports = server.handle.recovery_reports(!request.execute).await;
-    let groups = reports.iter().map(|(id, report)| (*id, report.groups.clone())).collect();
-    let refusal = |obstacle| {
-        let text = server
-            .handle
-            .with_cluster(list.clone(), |cluster| describe_obstacle(cluster, obstacle));
-        json_error(ErrorCode::Conflict, &text)
-    };
-    let plan = recovery.plan(&list, &groups).map_err(refusal)?;
+    let Situation { list, reports, plan } = survey(&caller, &recovery, !request.execute).await?;
+    if !plan.recovers_default() {
+        synced?;
+    }
+
     let new = &recovery.lost - &list.lost;
     let lost = new.iter().map(|id| list.name_of(*id)).collect();
     let mut shown = RecoveryPlan { lost, is_fenced: plan.is_fenced, ..RecoveryPlan::default() };
@@ -125,14 +139,82 @@ pub(super) async fn respond(
         shown.add_shards(keyspace, &list, &new, &plan, &reports);
         shown.add_transactions(keyspace, &plan, &reports);
     }
+
     if request.execute {
         let targets =
             recovery.lost.iter().map(|id| format!("member {}", list.name_of(*id))).collect();
-        let event = caller.principal.audit_event("recover");
+        let event = AuditEvent { targets, ..caller.principal.audit_event("recover") };
+        if plan.recovers_default() {
+            let mut event = event.clone();
+            event.targets.push(format!("keyspace {DEFAULT_KEYSPACE}"));
+            let audited = audit::Pending::new(&server.handle, AuditKind::Change, event);
+            let recovered = recover_default(&caller, &recovery).await;
+            let refusal = recovered.as_ref().err().map(|page| page.0.status().to_string());
+            audited.end(Some(refusal.unwrap_or_else(|| audit::OK.to_owned())));
+            recovered?;
+        }
+
+        // The recovered log can end with a change of the users that no node had applied.
+        caller.check(Right::UnconfirmedRoot)?;
         let task = Task::Recover { lost: recovery.lost, allows_empty: request.allow_empty };
-        shown.job = Some(jobs::start(server, task, AuditEvent { targets, ..event }).await?);
+        shown.job = Some(jobs::start(server, task, event).await?);
     }
     Ok(Page(json_response(StatusCode::OK, &shown)))
+}
+
+/// Asks all nodes, and plans. A plan that recovers the default keyspace is returned only if the
+/// caller is root according to the newest users of any of them.
+async fn survey(
+    caller: &Caller,
+    recovery: &Recovery,
+    lists_prepared: bool,
+) -> Result<Situation, Page> {
+    let handle = &caller.server.handle;
+    let list = handle.default_keyspace().local_view().members().clone();
+    let reports = handle.recovery_reports(lists_prepared).await;
+    let groups = reports.iter().map(|(id, report)| (*id, report.groups.clone())).collect();
+    let plan = recovery.plan(&list, &groups).map_err(|obstacle| {
+        let text =
+            handle.with_cluster(list.clone(), |cluster| describe_obstacle(cluster, obstacle));
+        // A node in a minority may only be cut off, so the client tries another one.
+        let is_minority = obstacle == Obstacle::Minority;
+        json_error(if is_minority { ErrorCode::Unavailable } else { ErrorCode::Conflict }, &text)
+    })?;
+
+    if plan.recovers_default() {
+        let own = reports.get(&handle.node_id()).map(|report| report.users_version);
+        if let Some((id, _)) = reports.iter().find(|(_, report)| Some(report.users_version) > own) {
+            let text = format!(
+                "{} has newer users and roles than this node: send the command there",
+                list.name_of(*id)
+            );
+            return Err(json_error(ErrorCode::Unavailable, &text).into());
+        }
+        caller.check(Right::UnconfirmedRoot)?;
+    }
+    Ok(Situation { list, reports, plan })
+}
+
+/// Sends the order for the default keyspace, until this node has its new state. Nothing is stored,
+/// so a later request continues if this one is dropped.
+async fn recover_default(caller: &Caller, recovery: &Recovery) -> Result<(), Page> {
+    let deadline = Instant::now() + DEFAULT_TIMEOUT;
+    while Instant::now() < deadline {
+        // An obstacle can be brief now, because the nodes change their connections.
+        match survey(caller, recovery, false).await.map(|situation| situation.plan) {
+            Ok(Plan { default_order: Some(order), .. }) => {
+                caller.server.handle.order_recovery(order);
+            }
+            Ok(plan) if !plan.recovers_default() && caller.sync_users().await.is_ok() => {
+                return Ok(());
+            }
+            _ => {}
+        }
+        sleep(SURVEY_INTERVAL).await;
+    }
+
+    let text = "`default` does not work yet, but its recovery may have begun: repeat the command";
+    Err(json_error(ErrorCode::OutcomeUnknown, text).into())
 }
 
 /// A name means the present member that has it, or else all removed ones.

@@ -59,7 +59,7 @@ pub fn all(description: fn() -> Bytes) -> Vec<(String, MethodRouter)> {
     all.extend(routes(&backup::ROUTES, |_| Right::Root, backup::respond));
     all.extend(routes(&jobs::ROUTES, jobs::right, jobs::respond));
     all.extend(routes(&scrub::ROUTES, |_| Right::Root, scrub::respond));
-    all.extend(routes(&recovery::ROUTES, |_| Right::Root, recovery::respond));
+    all.extend(routes(&recovery::ROUTES, |_| Right::UnconfirmedRoot, recovery::respond));
     all
 }
 

@@ -20,7 +20,23 @@ use quorate_sim::trace::{Actor, EventKind};
 use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::{Bug, GroupId, LogIndex, NodeId, Term, bug};
 
-pub const CASES: [Case; 9] = [
+pub const CASES: [Case; 14] = [
+    (bugs::LEARNER_COPY_IGNORED, recovers_default),
+    (bugs::LOSS_UNRECORDED, recovers_default),
+    (bugs::REVISIONS_REUSED, recovers_default),
+    (bugs::RECOVERED_BY_MINORITY, |bug| {
+        let plan = plan_for_default(bug, &[1, 2, 3, 4], |_, _| {});
+        plan == Err(Obstacle::Minority)
+    }),
+    (bugs::DEFAULT_RECOVERED_TWICE, |bug| {
+        // Node 6 has the state that node 7 has recovered since its report.
+        let plan = plan_for_default(bug, &[1, 2, 3], |_, reports| {
+            let report = of(reports, 6, DEFAULT_GROUP);
+            report.last = (Term(1 << 20), LogIndex(INDEX_GAP));
+            report.members = Configuration::of_voters(vec![NodeId(7)]);
+        });
+        plan.is_ok_and(|plan| plan.default_order.is_none())
+    }),
     (bugs::MISSED_SPLIT_IGNORED, |bug| {
         let cut = |change: Change| {
             plan(bug, change).map(|plan| (plan.orders[0].next, plan.orders[0].passes_on))
@@ -57,7 +73,8 @@ pub const CASES: [Case; 9] = [
         // A former member has no data, but a longer log.
         let order = plan(bug, |_, reports| of(reports, 2, LOW).last = (Term(3), LogIndex(50)))
             .unwrap()
-            .orders[0];
+            .orders
+            .remove(0);
         order.node == NodeId(1)
             && order.start.0 > Term(1_000)
             && order.start.1 == LogIndex(50 + INDEX_GAP)
@@ -91,6 +108,72 @@ fn recovers(bug: Option<Bug>) -> bool {
     let recovered = notes(&outcome, "it recovers shard ");
     println!("{bug:?}: {recovered:?}, {ran_ms:?}, {:?}", outcome.violation);
     outcome.violation.is_none() && !recovered.is_empty() && ran_ms.is_some_and(|ms| ms < 200)
+}
+
+/// Three of the five voters of the default keyspace are lost. The other two have missed its last
+/// writes, which only the learners have. Each lost node starts again, and stops.
+fn recovers_default(bug: Option<Bug>) -> bool {
+    let mut scenario = cluster(7, 5, &[], bug);
+    scenario.settings.repair_after_ms = 0;
+    scenario.settings.lost_nodes = vec![1, 2, 3];
+    scenario.redis = None;
+    scenario.leaderless.clear();
+    let isolate = |node| {
+        let kind = FaultKind::Isolate { target: Target::Node(node), direction: Direction::Both };
+        Fault { at_us: 650_000, for_us: 2_000_000, kind }
+    };
+    scenario.faults = vec![isolate(4), isolate(5)];
+
+    let outcome = run(&scenario, true);
+    let recovered = notes(&outcome, "it recovers shard ");
+    let stopped = notes(&outcome, "it was removed and stops").len();
+    println!("{bug:?}: {recovered:?}, {stopped}, {:?}", outcome.violation);
+    outcome.violation.is_none() && recovered == [DEFAULT_GROUP.to_string()] && stopped == 3
+}
+
+/// A cluster of seven nodes. The first five vote, and the learner 7 has the longest log.
+fn plan_for_default(bug: Option<Bug>, lost: &[u64], change: Change) -> Result<Plan, Obstacle> {
+    let mut list = ClusterMetadata::of((1..=7).map(|id| Member::new(NodeId(id), "n", "")), 7);
+    let ids = |ids: std::ops::RangeInclusive<u64>| ids.map(NodeId).collect();
+    let mut reports = Reports::new();
+    for node in (1..=7).filter(|node| !lost.contains(node)) {
+        *of(&mut reports, node, DEFAULT_GROUP) = GroupReport {
+            members: Configuration::new(ids(1..=5), Vec::new(), ids(6..=7)),
+            can_campaign: node <= 5,
+            ..replica(node, [1, 2, 3])
+        };
+    }
+    change(&mut list, &mut reports);
+
+    let lost = lost.iter().copied().map(NodeId).collect();
+    bug::inject(bug);
+    let plan = Recovery { lost, allows_empty: false, index_gap: INDEX_GAP }.plan(&list, &reports);
+    bug::inject(None);
+    plan
+}
+
+#[test]
+fn default_continues_from_the_best_copy_of_all_remaining_members() {
+    let check = |lost: &[u64], change: Change, expect: Result<Option<u64>, Obstacle>| {
+        let plan = plan_for_default(None, lost, change);
+        assert_eq!(plan.map(|plan| plan.default_order.map(|order| order.node.0)), expect);
+    };
+    check(&[1, 2, 3], |_, _| {}, Ok(Some(7)));
+    check(&[1, 2, 6], |_, _| {}, Ok(None));
+    check(&[1, 2, 3], |_, all| of(all, 7, DEFAULT_GROUP).has_copy = false, Ok(Some(6)));
+    check(&[1, 2, 3], |_, all| of(all, 4, DEFAULT_GROUP).is_stranded = false, Ok(None));
+    check(
+        &[1, 2, 3],
+        |_, all| (4..=7).for_each(|node| of(all, node, DEFAULT_GROUP).has_copy = false),
+        Err(Obstacle::NoDefault),
+    );
+
+    // The node that plans has missed that node 6 has joined.
+    let unknown: Change = |list, reports| {
+        list.present.remove(&NodeId(6));
+        reports.remove(&NodeId(6));
+    };
+    check(&[1, 2, 3], unknown, Err(Obstacle::Silent(NodeId(6))));
 }
 
 const LOW: GroupId = GroupId(256);
@@ -180,7 +263,6 @@ fn each_node_must_report_or_be_lost() {
     check(|_, reports| _ = of(reports, 4, LOW), Obstacle::Responds(NodeId(4)));
     check(|_, reports| _ = reports.remove(&NodeId(3)), Obstacle::Silent(NodeId(3)));
     check(|_, reports| *of(reports, 1, LOW) = replica(9, [1, 4, 6]), Obstacle::Silent(NodeId(6)));
-    check(|_, reports| of(reports, 1, LOW).is_redis = false, Obstacle::NoMajority(LOW));
 }
 
 #[test]

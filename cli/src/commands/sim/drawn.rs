@@ -80,7 +80,7 @@ pub(super) struct Drawn {
     /// Give the nodes unequal numbers of workers, as on machines with 2 to 16 cores
     #[arg(long, help_heading = FEATURES)]
     workers: bool,
-    /// Lose two of at least five nodes, and recover their shards by force
+    /// Lose two of five nodes or three of seven, and recover their shards by force
     #[arg(long, help_heading = FEATURES)]
     recover: bool,
     /// Silence a member for so long that it is marked as dead, and its shards move

@@ -153,6 +153,56 @@ fn shards_continue_from_a_stale_copy_or_empty() {
     expect(&cluster, client, 1, &format!("MSET {} 1", KEYS.join(" 1 ")), "OK");
 }
 
+#[test]
+#[ignore = "slow"]
+fn four_of_seven_nodes_continue_without_most_voters_of_default() {
+    let mut cluster = Cluster::start(&launcher().nodes(7).flags(&["--election-timeout", "600"]));
+    check(&cluster, "keyspace create locks --data keys", 0, "created");
+    check(&cluster, "user add ann:secret", 0, "");
+    check(&cluster, "kv put a kept", 0, "OK");
+    check(&cluster, "kv put a kept --keyspace locks", 0, "OK");
+    expect(&cluster, 0, 0, "SET a kept", "OK");
+
+    // The keyspaces have five voters once all members have joined.
+    let voters = || {
+        let statuses = survey(&cluster.endpoints()).endpoints.into_iter();
+        let mut statuses = statuses.filter_map(|endpoint| endpoint.status);
+        statuses.find_map(|status| Some(status.keyspace("default")?.shards.first()?.voters.clone()))
+    };
+    wait_until("five members vote", || voters().is_some_and(|voters| voters.len() == 5));
+    let lost = voters().unwrap().split_off(2);
+    let at = |name: &String| name[1..].parse::<usize>().unwrap() - 1;
+    for name in &lost {
+        cluster[at(name)].kill();
+    }
+    wait_until("status advises the recovery", || {
+        let findings = survey(&cluster.endpoints()).health.findings;
+        findings.iter().any(|finding| finding.fix.contains("quorate member recover"))
+    });
+
+    let recover = format!("member recover {}", lost.join(" "));
+    check(&cluster, &format!("{recover} --yes --user root:wrong"), 1, "password is wrong");
+    check(&cluster, &format!("{recover} --yes --user ann:secret"), 1, "the role root");
+    check(&cluster, &format!("member recover {} --yes", lost[0]), 1, "may have newer data");
+    check(&cluster, &format!("{recover} --dry-run"), 0, "A revoked right");
+    check(&cluster, &format!("{recover} --yes"), 0, "All shards work again");
+    check(&cluster, &format!("{recover} --yes"), 0, "No shard needs a recovery");
+
+    for name in &lost {
+        cluster[at(name)].spawn();
+    }
+    wait_until("the lost nodes have stopped", || {
+        lost.iter().all(|name| cluster[at(name)].has_exited())
+    });
+    for keyspace in ["default", "locks"] {
+        check(&cluster, &format!("kv get a --keyspace {keyspace}"), 0, "kept");
+        // The revision has jumped by a little more than 2^36.
+        check(&cluster, &format!("kv put a new --keyspace {keyspace}"), 0, "revision 68719");
+    }
+    let survivor = (0..7).find(|node| lost.iter().all(|name| at(name) != *node)).unwrap();
+    expect(&cluster, survivor, 0, "GET a", "kept");
+}
+
 /// Saves all keyspaces from one node. Returns the file of one of them, and the note on what is
 /// missing.
 fn partial_backup(cluster: &Cluster, at: usize, keyspace: &str, expect: &str) -> (Vec<u8>, String) {

@@ -21,6 +21,9 @@ pub enum Right {
     Root,
     /// The root role, according to this node.
     LocalRoot,
+    /// The same, also with a password while there is no leader. The handler must make sure that
+    /// this node has the newest users that exist.
+    UnconfirmedRoot,
 }
 
 impl Right {
@@ -30,7 +33,7 @@ impl Right {
             Right::User | Right::Operator | Right::Observer => &[Need::Anybody],
             Right::Admitted => &[Need::Admitted],
             Right::Owner => &[Need::Owner],
-            Right::Root | Right::LocalRoot => &[Need::Root],
+            Right::Root | Right::LocalRoot | Right::UnconfirmedRoot => &[Need::Root],
         }
     }
 }

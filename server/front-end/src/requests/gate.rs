@@ -44,6 +44,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 
+const ONLY_ROOT: &str = "only a user with the role root can do this";
+
 /// An HTTP request before the gate. All connections share one router, so this is an extension of
 /// the request.
 #[derive(Clone)]
@@ -130,12 +132,7 @@ impl Arrival {
         let caller = Caller { server, principal };
         if right == Right::Root {
             caller.check(Right::User)?;
-            if let Err(failure) = caller.server.handle.sync_catalog().await {
-                let text = format!(
-                    "this node cannot get the newest catalog, and nothing was changed: {failure}"
-                );
-                return Err(refusal(ErrorCode::Unavailable, &text));
-            }
+            caller.sync_users().await?;
         }
         caller.check(right).map(|()| caller)
     }
@@ -255,14 +252,28 @@ impl Caller {
             Right::Operator if self.is_tenant() => {
                 denied("a user with a home keyspace can use only its own keyspaces")
             }
-            Right::Root | Right::LocalRoot if !self.is_root() => {
-                denied("only a user with the role root can do this")
+            Right::Root | Right::LocalRoot if !self.is_root() => denied(ONLY_ROOT),
+            Right::UnconfirmedRoot if !self.may(DEFAULT_KEYSPACE, right.needs()) => {
+                denied(ONLY_ROOT)
             }
             _ if !self.may(DEFAULT_KEYSPACE, right.needs()) => {
                 denied("the user may not use this keyspace")
             }
             _ => Ok(()),
         }
+    }
+
+    /// Waits until this node has the newest users, as a majority confirms.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub async fn sync_users(&self) -> Result<(), Page> {
+        self.server.handle.sync_catalog().await.map(drop).map_err(|failure| {
+            let text = format!(
+                "this node cannot get the newest catalog, and nothing was changed: {failure}"
+            );
+            refusal(ErrorCode::Unavailable, &text)
+        })
     }
 
     /// This client, also if no majority has confirmed its login. That is enough to see the status.

@@ -75,7 +75,8 @@ fn recover_instead_of_replacing(
     };
     let blocked = names(keyspaces, is_blocked);
     if !blocked.is_empty() {
-        let recover = if blocked.contains(&DEFAULT_KEYSPACE) { RECOVER } else { RECOVER_SHARDS };
+        let needs_new_cluster = blocked.contains(&DEFAULT_KEYSPACE) && !cluster.has_majority();
+        let recover = if needs_new_cluster { RECOVER } else { RECOVER_SHARDS };
         finding.fix = format!("{other_fixes}{recover}");
     }
 }

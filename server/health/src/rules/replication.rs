@@ -87,7 +87,8 @@ fn no_leader(
     let problem = format!("{} has no leader.", keyspace.part(&shards));
     let finding = Finding::new(Kind::NoLeader, Severity::Critical, problem).impact(impact);
     let mut finding = start_nodes(finding, cluster, keyspace, &shards);
-    if has_majority && keyspace.is_placed(cluster) {
+    let lacks_quorum = keyspace.shards.iter().any(|shard| !shard.has_quorum(cluster));
+    if has_majority && keyspace.is_placed(cluster) || lacks_quorum && cluster.has_majority() {
         finding.fix += &format!("\n{}", super::RECOVER_SHARDS);
     }
     Some(finding.shards(shards).since(cluster.unix_s.saturating_sub(lasted_s)))

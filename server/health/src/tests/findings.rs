@@ -563,6 +563,17 @@ fn members_are_replaced_only_with_a_majority() {
 }
 
 #[test]
+fn a_majority_of_the_cluster_is_advised_to_recover_default() {
+    let mut world = World::new(7, &[]);
+    world.shards(0, 0).for_each(|shard| shard.learners = shard.voters.split_off(5));
+    [1, 2, 3].into_iter().for_each(|node| world.kill(node, 9));
+    let cause = world.health().findings.remove(0);
+    for fix in [&cause.fix, &cause.effects[0].fix] {
+        assert!(fix.contains("quorate member recover") && !fix.contains("lost-majority"), "{fix}");
+    }
+}
+
+#[test]
 fn only_one_field_names_a_key() {
     let mut world = World::new(3, &[PLAYERS]);
     use_key(&mut world, 1, 600);

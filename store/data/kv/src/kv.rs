@@ -308,7 +308,7 @@ impl Kv {
         AuthChange { auth: &mut self.indexes.auth, rows: &mut self.store.rows }
     }
 
-    /// Sets the list of a store that is restored from a backup. The next [`Kv::commit`] stores it.
+    /// Sets the list of a store that is restored or recovered. The next [`Kv::commit`] stores it.
     pub fn import_members(&mut self, list: quorate_membership::ClusterMetadata) {
         members::replace(&mut self.indexes.members, &mut self.store.rows, list);
     }
@@ -318,6 +318,25 @@ impl Kv {
     pub fn await_revision_floor(&mut self) {
         self.indexes.awaits_floor = true;
         revision_floor::mark(&mut self.store);
+    }
+
+    /// Continues at a later position, after a forced recovery. The next [`Kv::commit`] stores that.
+    ///
+    /// Up to `lost_entries` entries may have been applied elsewhere, and each can have made a
+    /// revision. So the revisions jump past those, and no fencing token is handed out twice. As
+    /// after a restore, earlier revisions are compacted: watchers learn that they must read again.
+    ///
+    /// # Panics
+    /// If the position is before the last applied one.
+    pub fn skip_to(&mut self, index: LogIndex, term: Term, lost_entries: u64) {
+        let meta = &mut self.store.meta;
+        assert!(index >= meta.applied && term >= meta.term, "the position never decreases");
+
+        meta.applied = index;
+        meta.term = term;
+        meta.revision = Revision(meta.revision.0.saturating_add_unsigned(lost_entries));
+        meta.compacted = meta.revision;
+        self.change_auth().skip_revisions(lost_entries);
     }
 
     pub(crate) fn import_lease(&mut self, id: LeaseId, granted_ttl_s: i64, remaining_ttl_s: i64) {

@@ -61,7 +61,7 @@ pub enum Effect {
     /// Respond with [`Input::Done`].
     Call { call: CallId, work: Work },
     /// Send this to its node.
-    Recover(Order),
+    Recover(Box<Order>),
 }
 
 /// Identifies a call among those of one controller.

@@ -97,6 +97,11 @@ quorate_types::bugs! {
     MISSED_SPLIT_IGNORED, "missed-split-ignored", "A recovered shard keeps buckets that a split has given to another one.";
     UNSPLIT_CHILD_EMPTIED, "unsplit-child-emptied", "A shard restarts empty although its parent still has its buckets.";
     EMPTY_BEFORE_LOWER_SHARDS, "empty-before-lower-shards", "A shard restarts empty before the lower shards are recovered.";
+    LEARNER_COPY_IGNORED, "learner-copy-ignored", "A group continues from a voter although a learner has a newer log.";
+    RECOVERED_BY_MINORITY, "recovered-by-minority", "A minority of the cluster recovers the default keyspace.";
+    DEFAULT_RECOVERED_TWICE, "default-recovered-twice", "A node that has the recovered default keyspace recovers it again.";
+    LOSS_UNRECORDED, "loss-unrecorded", "The recovered default keyspace still lists the lost voters.";
+    REVISIONS_REUSED, "revisions-reused", "A recovered keyspace uses revisions that the lost nodes may have used.";
     // Splits.
     SPLIT_WHILE_LOCKED, "split-while-locked", "A shard splits although a prepared transaction locks keys that move.";
     EVALUATES_DURING_SPLIT, "evaluates-during-split", "A leader executes requests while its split is in flight.";

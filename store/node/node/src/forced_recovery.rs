@@ -7,13 +7,16 @@
 //! all survivors. Nobody stores a plan. First, all survivors reject the lost nodes. Then no log of
 //! a shard without a majority changes any more, so every caller chooses the same replica.
 //!
+//! The default keyspace has that list. If it has no majority either, it comes first: its new state
+//! records the lost nodes, so whoever gets that state rejects them.
+//!
 //! **Invariant:** a shard that can elect a leader is left alone.
 //!
-//! Source: ADR 0047.
+//! Source: ADR 0047 and 0073.
 
 use crate::declaration::DEFAULT_GROUP;
 use quorate_consensus::raft::{Configuration, SnapshotMeta};
-use quorate_membership::{ClusterMetadata, MemberCommand};
+use quorate_membership::{ClusterMetadata, MemberCommand, MemberRefusal};
 use quorate_types::{GroupId, LogIndex, NodeId, Term, bug, layout};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +55,7 @@ pub struct GroupReport {
 pub type Reports = BTreeMap<NodeId, BTreeMap<GroupId, GroupReport>>;
 
 /// Lets `node` continue a group alone. It is ignored unless its log still ends at `last`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Order {
     pub node: NodeId,
     pub group: GroupId,
@@ -64,6 +67,8 @@ pub struct Order {
     pub next: Option<u8>,
     /// Whether that shard gets them, because it has no copy.
     pub passes_on: bool,
+    /// Only for the default keyspace: the change of its list that records the lost nodes.
+    pub loss: Option<MemberCommand>,
 }
 
 layout! {
@@ -71,7 +76,7 @@ layout! {
         term, last, members, has_committed_members, is_redis, has_copy, range_end, leads, has_gap,
         can_campaign, is_stranded, rejected
     }
-    struct Order { node, group, last, start, next, passes_on }
+    struct Order { node, group, last, start, next, passes_on, loss }
 }
 
 impl Order {
@@ -111,6 +116,17 @@ pub struct Plan {
     /// What to do now.
     pub command: Option<MemberCommand>,
     pub orders: Vec<Order>,
+    /// The order for the default keyspace. No job can run before it, and no job sends it: only the
+    /// request of an operator does.
+    pub default_order: Option<Order>,
+}
+
+impl Plan {
+    /// Whether the default keyspace continues only by force.
+    #[must_use]
+    pub fn recovers_default(&self) -> bool {
+        self.shards.get(&DEFAULT_GROUP).is_some_and(|verdict| *verdict != Verdict::Elects)
+    }
 }
 
 /// Why nothing may be done.
@@ -120,8 +136,12 @@ pub enum Obstacle {
     Responds(NodeId),
     /// This node has not reported, and is not named as lost. It may have a better copy.
     Silent(NodeId),
-    /// This group has etcd keys, and no majority.
-    NoMajority(GroupId),
+    /// The default keyspace has no majority, and the remaining members are none of the cluster.
+    Minority,
+    /// It has no majority, and no remaining member has an intact copy of it.
+    NoDefault,
+    /// It has no majority, and its list cannot record the lost nodes.
+    Refused(MemberRefusal),
 }
 
 type Replicas<'a> = BTreeMap<NodeId, &'a GroupReport>;
@@ -143,9 +163,11 @@ impl Recovery {
             return Err(Obstacle::Silent(id));
         }
         let mut plan = self.fence(list, &lost, reports);
+        self.plan_default(list, &lost, reports, &mut plan)?;
+
         // Shards are recovered by rising id. This is the keyspace whose higher shards must wait.
         let mut waiting = None;
-        for group in [DEFAULT_GROUP].into_iter().chain(list.groups.keys().copied()) {
+        for group in list.groups.keys().copied() {
             let replicas = replicas_of(group, reports);
             if awaits_split(group, list, reports) {
                 // The split may wait for a lock that only a higher shard can end.
@@ -154,10 +176,8 @@ impl Recovery {
             let Some(verdict) = verdict(&replicas, reports.len()) else { continue };
             plan.shards.insert(group, verdict);
             let order = self.order(group, list, reports).filter(|_| verdict != Verdict::Elects);
-            if let Some(chosen) = order.map(|order| replicas[&order.node]) {
-                if !chosen.is_redis {
-                    return Err(Obstacle::NoMajority(group));
-                } else if let Some(removed) = chosen.members.all_voters().find(is_silent) {
+            if let Some(chosen) = order.as_ref().map(|order| replicas[&order.node]) {
+                if let Some(removed) = chosen.members.all_voters().find(is_silent) {
                     return Err(Obstacle::Silent(removed));
                 } else if !chosen.has_copy && !self.allows_empty {
                     continue;
@@ -170,6 +190,47 @@ impl Recovery {
             }
         }
         Ok(plan)
+    }
+
+    /// Adds the default keyspace to `plan`, unless it works.
+    fn plan_default(
+        &self,
+        list: &ClusterMetadata,
+        lost: &BTreeSet<NodeId>,
+        reports: &Reports,
+        plan: &mut Plan,
+    ) -> Result<(), Obstacle> {
+        let replicas = replicas_of(DEFAULT_GROUP, reports);
+        let Some(verdict) = verdict(&replicas, reports.len()) else { return Ok(()) };
+
+        // A copy without a lost voter has been recovered already. The report of its leader can be
+        // from before that.
+        let has_lost_voter =
+            |order: &Order| replicas[&order.node].members.all_voters().any(|id| lost.contains(&id));
+        let is_needed = |order: &Order| {
+            bug!(DEFAULT_RECOVERED_TWICE, return true);
+            verdict == Verdict::NoCopy || has_lost_voter(order)
+        };
+        let order = self.order(DEFAULT_GROUP, list, reports);
+        let Some(order) = order.filter(|order| verdict != Verdict::Elects && is_needed(order))
+        else {
+            plan.shards.insert(DEFAULT_GROUP, Verdict::Elects);
+            return Ok(());
+        };
+
+        check_survivors(list, &replicas[&order.node].members, lost, reports)?;
+        if verdict == Verdict::NoCopy {
+            return Err(Obstacle::NoDefault);
+        }
+        let loss = MemberCommand::Lose { ids: self.lost.clone(), abandons: self.allows_empty };
+        list.apply(&loss).map_err(Obstacle::Refused)?;
+
+        plan.shards.insert(DEFAULT_GROUP, verdict);
+        plan.is_fenced = false;
+        if replicas.values().all(|replica| replica.is_stranded) {
+            plan.default_order = Some(Order { loss: Some(loss), ..order });
+        }
+        Ok(())
     }
 
     /// A plan that records the lost nodes. That also restarts the shards without a leader that only
@@ -194,6 +255,7 @@ impl Recovery {
             // Before the initial members are logged, it would only take their room in the log.
             command: (*lost != list.lost && !list.present.is_empty()).then_some(command),
             orders: Vec::new(),
+            default_order: None,
         }
     }
 
@@ -215,8 +277,35 @@ impl Recovery {
             |next| replicas_of(next, reports).values().all(|replica| !replica.has_copy);
         let passes_on = replicas[&node].has_copy && next.is_some_and(lacks_copy);
         let next = next.map(|next| next.number() as u8);
-        Some(Order { node, group, last: replicas[&node].last, start, next, passes_on })
+        Some(Order { node, group, last: replicas[&node].last, start, next, passes_on, loss: None })
     }
+}
+
+/// Checks that all remaining members have reported, and are a majority of the cluster. Then the
+/// two sides of a partition cannot both continue. `newest` are the members in the best copy of the
+/// default keyspace, which can be newer than `list`.
+fn check_survivors(
+    list: &ClusterMetadata,
+    newest: &Configuration,
+    lost: &BTreeSet<NodeId>,
+    reports: &Reports,
+) -> Result<(), Obstacle> {
+    // A machine counts once, also while its former id is listed.
+    let counts = |id: &NodeId| match list.present.get(id) {
+        Some(member) => member.has_started() && !list.is_replaced(*id),
+        None => !list.removed.contains_key(id),
+    };
+    let members: BTreeSet<NodeId> =
+        list.present.keys().copied().chain(newest.members()).filter(counts).collect();
+
+    let mut needed = members.iter().copied().chain(newest.all_voters());
+    if let Some(id) = needed.find(|id| !lost.contains(id) && !reports.contains_key(id)) {
+        return Err(Obstacle::Silent(id));
+    }
+
+    let mut is_majority = 2 * members.difference(lost).count() > members.len();
+    bug!(RECOVERED_BY_MINORITY, is_majority = true);
+    if is_majority { Ok(()) } else { Err(Obstacle::Minority) }
 }
 
 fn replicas_of(group: GroupId, reports: &Reports) -> Replicas<'_> {
@@ -269,11 +358,16 @@ fn verdict(replicas: &Replicas<'_>, survivors: usize) -> Option<Verdict> {
     )
 }
 
-/// The copy with the newest log. Without a copy, any node, but always the same one.
+/// The copy with the newest log, even that of a learner. Without a copy, any node, but always the
+/// same one.
 fn best(replicas: &Replicas<'_>) -> Option<NodeId> {
     bug!(
         RECOVERED_FROM_OLDER_LOG,
         return replicas.keys().copied().max_by_key(|id| replicas[id].has_copy)
     );
+    bug!(LEARNER_COPY_IGNORED, {
+        let rank = |id: &NodeId| (replicas[id].members.is_voter(*id), replicas[id].last);
+        return replicas.keys().copied().max_by_key(rank);
+    });
     replicas.keys().copied().max_by_key(|id| (replicas[id].has_copy, replicas[id].last))
 }

@@ -124,7 +124,7 @@ pub enum Input {
     /// The response to [`Effect::StoreSnapshot`].
     SnapshotStored { group: GroupId, index: LogIndex, sequence: u64 },
     /// Continue a group from this node, after its majority was lost.
-    Recover(Order),
+    Recover(Box<Order>),
     /// Transfer the leadership of a group.
     TransferLeadership { group: GroupId, to: NodeId },
     /// The progress of the continuous backup, as in
@@ -190,9 +190,9 @@ impl Input {
             | Input::SnapshotRead { group, .. }
             | Input::SnapshotStored { group, .. }
             | Input::FromMachine { group, .. }
-            | Input::Recover(Order { group, .. })
             | Input::Archived { group, .. }
             | Input::TransferLeadership { group, .. } => Some(*group),
+            Input::Recover(order) => Some(order.group),
         }
     }
 }
@@ -275,6 +275,8 @@ pub enum Effect {
     ReadSnapshot { group: GroupId, request: ChunkRequest },
     /// Store a chunk of a snapshot, then respond with [`Input::SnapshotStored`].
     StoreSnapshot { group: GroupId, chunk: SnapshotChunk },
+    /// Pass this order to the state machine of its group: [`crate::MachineInput::Recover`].
+    Recover(Box<Order>),
     /// Make the committed tables of the shard durable, then respond with [`Input::Durable`] and
     /// `index`.
     Persist { group: GroupId, index: LogIndex },

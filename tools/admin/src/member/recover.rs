@@ -10,8 +10,14 @@ use quorate_command::output::{counted, print_columns, print_json};
 use quorate_management::{
     AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome,
 };
+use quorate_node::declaration::DEFAULT_KEYSPACE;
 use serde_json::json;
 use std::time::Duration;
+
+const DEFAULT_WARNING: &str = "`default` has lost its majority, too.
+- The last changes of users, roles, keyspaces and members may be lost. A revoked right or an old password can work again.
+- Revisions and fencing tokens jump ahead. Watchers get a compaction error, and must read again.
+- The lost nodes could form a majority of their own. They must be off for good.";
 
 /// Continue shards from their last replica, after most of their nodes are lost
 #[derive(clap::Args, Debug)]
@@ -20,7 +26,7 @@ use std::time::Duration;
   quorate member recover n4 n5
   quorate member recover n4 n5 n6 --allow-empty --yes
 
-This can lose acknowledged writes, and break transactions across shards. If a node still has its disk, start it instead. Turn the lost nodes off first: they are removed, and can never return. All other nodes must respond, and be a majority of the cluster. The command prints what may be lost, and asks before it changes anything. The cluster then runs a job, which continues if you interrupt the command: see `quorate job`.")]
+This can lose acknowledged writes, and break transactions across shards. If a node still has its disk, start it instead. Turn the lost nodes off first: they are removed, and can never return. All other nodes must respond, and be a majority of the cluster. The command prints what may be lost, and asks before it changes anything. The cluster then runs a job, which continues if you interrupt the command: see `quorate job`. If `default` has lost its majority too, it is recovered before the job starts. If you interrupt that, run the command again.")]
 pub(super) struct Args {
     /// The names or ids of all lost nodes
     #[arg(value_name = "NODE", required = true)]
@@ -48,13 +54,7 @@ impl Args {
     /// A [`Failure`], also if a shard stays without a copy.
     pub(super) async fn run(&self) -> Result<(), Failure> {
         let api = Api::new(&self.connection)?;
-        let plan = self.request(&api, false).await.map_err(|failure| match failure {
-            Failure::Unreachable(text) => Failure::Unreachable(format!(
-                "{text}. This command needs a majority of the voters of `default`. Without one, follow \
-                     docs/operating/members.md#recover-from-a-lost-majority"
-            )),
-            other => other,
-        })?;
+        let plan = self.request(&api, false).await?;
         if self.json {
             print_json(&json!(plan))?;
         } else {
@@ -63,13 +63,12 @@ impl Args {
         if self.dry_run || plan.is_fenced && plan.shards.is_empty() {
             return Ok(());
         }
-        self.confirmation.ask_for(
-            "recover",
-            &format!(
-                "This concerns {}, and cannot be undone.",
-                counted(plan.shards.len(), "shard", "shards")
-            ),
-        )?;
+        let effect = format!(
+            "This concerns {}, and cannot be undone. Continue only if the lost nodes are off for \
+             good.",
+            counted(plan.shards.len(), "shard", "shards")
+        );
+        self.confirmation.ask_for("recover", &effect)?;
         let may_empty = plan.shards.iter().any(|shard| shard.outcome == ShardOutcome::NoCopy);
         let started = self.request(&api, true).await?.job;
         let started = started
@@ -87,11 +86,8 @@ impl Args {
     }
 
     async fn request(&self, api: &Api, execute: bool) -> Result<RecoveryPlan, Failure> {
-        let request = RecoveryRequest {
-            lost: self.lost.clone(),
-            allow_empty: execute && self.allow_empty,
-            execute,
-        };
+        let request =
+            RecoveryRequest { lost: self.lost.clone(), allow_empty: self.allow_empty, execute };
         let body = json!(request);
         let response = api.send("/v1/recovery", Some(&body));
         if execute { job::start(response).await } else { response.await }
@@ -128,6 +124,13 @@ impl Args {
             [keyspace.clone(), shard.to_string(), action, loss]
         };
         print_table(["KEYSPACE", "SHARD", "PLAN", "MAY BE LOST"], plan.shards.iter().map(row));
+
+        let is_default = |shard: &AffectedShard| {
+            shard.keyspace == DEFAULT_KEYSPACE && shard.outcome == ShardOutcome::Continues
+        };
+        if plan.shards.iter().any(is_default) {
+            println!("\n{DEFAULT_WARNING}");
+        }
 
         if !plan.transactions.is_empty() {
             println!(

@@ -30,7 +30,7 @@ pub enum Feature {
     Jobs,
     /// The nodes have unequal numbers of workers.
     Workers,
-    /// Two nodes are lost, and their shards are recovered by force.
+    /// Two or three nodes are lost, and their shards are recovered by force.
     Recover,
     /// A member is silent for so long that its shards move.
     Repair,
@@ -133,7 +133,7 @@ pub(super) fn draw(seed: u64, mut options: DrawOptions) -> Scenario {
     type Add = fn(u64, &mut Scenario);
     let additions: [(Feature, Add); 5] = [
         (Feature::Repair, repair::add),
-        (Feature::Recover, repair::lose_two),
+        (Feature::Recover, repair::lose_nodes),
         (Feature::Healing, healing::add),
         (Feature::Jobs, jobs::add),
         (Feature::Workers, add_workers),

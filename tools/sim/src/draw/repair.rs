@@ -1,8 +1,9 @@
-//! Runs in which a member is silent for so long that its shards move, or in which two members are
-//! lost.
+//! Runs in which a member is silent for so long that its shards move, or in which several members
+//! are lost.
 
 use super::DrawOptions;
 use crate::scenario::{Direction, Fault, FaultKind, Scenario, Target};
+use quorate_membership::VOTERS_MAX;
 use quorate_node::declaration::Durability;
 use quorate_types::Rng;
 
@@ -60,12 +61,18 @@ pub(super) fn options_for_loss(seed: u64, given: &DrawOptions) -> DrawOptions {
     }
 }
 
-pub(super) fn lose_two(seed: u64, scenario: &mut Scenario) {
-    let nodes = scenario.nodes;
+/// Loses two nodes. Most larger clusters lose three of the first voters of the default keyspace.
+pub(super) fn lose_nodes(seed: u64, scenario: &mut Scenario) {
+    let loses_default = scenario.nodes >= 7 && !seed.is_multiple_of(3);
+    let nodes = if loses_default { VOTERS_MAX.into() } else { scenario.nodes };
     let first = seed % nodes;
     let second = (first + 1 + seed / nodes % (nodes - 1)) % nodes;
 
-    scenario.settings.lost_nodes = vec![1 + first, 1 + second];
+    let pair = [1 + first, 1 + second];
+    scenario.settings.lost_nodes = match loses_default {
+        true => (1..=nodes).filter(|id| !pair.contains(id)).collect(),
+        false => pair.into(),
+    };
     scenario.core = (1..=scenario.hosts()).collect();
     if let Some(redis) = &mut scenario.redis {
         redis.replicas = redis.shards.map(|_| 3);

@@ -36,6 +36,10 @@ impl Deadlines {
         self.queue.push(Reverse((due, request)));
     }
 
+    pub(super) fn is_open(&self, request: RequestId) -> bool {
+        self.open.contains_key(&request)
+    }
+
     pub(super) fn on_ended(&mut self, request: RequestId) {
         self.open.remove(&request);
     }

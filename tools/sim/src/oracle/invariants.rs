@@ -37,6 +37,8 @@ pub(super) struct Invariants {
     pub(super) leases: Leases,
     pub(super) watches: Watches,
     pub(super) deadlines: Deadlines,
+    /// The last entry that a forced recovery has applied without a majority.
+    pub(super) forced: LogIndex,
     clocks_are_true: bool,
     drift_ppm: u64,
     steps: u64,
@@ -57,6 +59,7 @@ impl Invariants {
             reads: Reads::default(),
             watches: Watches::default(),
             deadlines: Deadlines::default(),
+            forced: LogIndex(0),
             clocks_are_true,
             drift_ppm,
             steps: 0,
@@ -185,9 +188,15 @@ impl Invariants {
         request: RequestId,
         response: &WriteResult,
     ) -> Check {
+        let is_awaited = self.deadlines.is_open(request);
         self.deadlines.on_ended(request);
         let placed = self.machines.placed(response.index);
         self.requests.on_write_response(node, request, response, placed)?;
+
+        // A forced recovery ends the requests first, so no client gets these responses.
+        if !is_awaited && response.index <= self.forced {
+            return Ok(());
+        }
         self.disks.on_write_response(response.index, response.term)
     }
 

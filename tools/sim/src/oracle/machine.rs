@@ -10,6 +10,7 @@ use super::broken::{Check, broken};
 use crate::violation::Invariant;
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_kv::{Command, Envelope, Event, History, Kv, Outcome, Refusal, View};
+use quorate_membership::MemberCommand;
 use quorate_node::RedisEntry;
 use quorate_types::{LogIndex, NodeId, Revision, StateHash, Time};
 use std::collections::BTreeMap;
@@ -218,6 +219,28 @@ impl Machines {
             leases: self.view.leases().len(),
         });
         Ok(envelope)
+    }
+
+    /// The newest entry ends a forced recovery. It skips as many revisions as positions, and
+    /// records the lost nodes.
+    pub(super) fn on_recovered(&mut self, skipped: u64, loss: Option<&MemberCommand>) -> Check {
+        let (index, term) = self.kv.applied();
+        self.kv.skip_to(index, term, skipped);
+        match loss.map(|loss| self.view.members().apply(loss)) {
+            Some(Ok(list)) => self.kv.import_members(list),
+            Some(Err(refusal)) => {
+                let description = format!("A recovery cannot record the lost nodes: {refusal:?}.");
+                return broken(Invariant::Catalog, description);
+            }
+            None => {}
+        }
+
+        self.view = self.kv.commit().expect("tables without faults").view;
+        self.compactions.push(self.view.compacted());
+        let placed = self.placed.last_mut().expect("the skipped positions are entries");
+        placed.stands = self.view.revision();
+        placed.hash = self.view.state_hash();
+        Ok(())
     }
 
     /// The tables of `node` contain the log up to `index`. Returns whether this is the result of a

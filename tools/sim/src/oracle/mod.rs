@@ -62,7 +62,7 @@ use quorate_consensus::raft::{Entry, LogWrite, Role};
 use quorate_kv::watch::{WatchMessage, WatchRequest};
 use quorate_kv::{Envelope, Kv, View};
 use quorate_membership::ClusterMetadata;
-use quorate_membership::Stage;
+use quorate_membership::{MemberCommand, Stage};
 use quorate_node::declaration::{DATABASES_MAX, Durability, Keyspace};
 use quorate_node::{PeerMessage, RedisResponse, ShardWorker, WriteResult};
 use quorate_redis_data::{Dataset, ShardRequest};
@@ -345,6 +345,16 @@ impl Oracle {
     /// A node is about to apply an entry.
     pub fn on_apply(&mut self, now: Time, node: NodeId, entry: &Entry) {
         self.run_check(now, |invariants| invariants.on_apply(now, node, entry));
+    }
+
+    /// A node applies its log up to `last` without a majority, for a forced recovery.
+    pub fn on_forced(&mut self, last: LogIndex) {
+        self.invariants.forced = last;
+    }
+
+    /// A forced recovery of etcd keys has skipped the last `skipped` positions.
+    pub fn on_recovered(&mut self, now: Time, skipped: u64, loss: Option<&MemberCommand>) {
+        self.run_check(now, |invariants| invariants.machines.on_recovered(skipped, loss));
     }
 
     pub fn on_published(&mut self, now: Time, node: NodeId, view: &View) {

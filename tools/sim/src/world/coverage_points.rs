@@ -40,5 +40,6 @@ quorate_types::coverage_points! {
     CLONE_REFUSED, "healing: a peer refused a clone";
     MOMENT_RESTORED, "backup: a moment was restored and compared with the logs";
     MAJORITY_RECOVERED, "recover: the job ended after a shard had lost its majority";
+    DEFAULT_RECOVERED, "recover: the job ended after the default keyspace had lost its majority";
     MARKED_DEAD, "repair: a controller marked a silent member as dead";
 }

@@ -85,6 +85,7 @@ impl<'a> LivenessCheck<'a> {
         }
 
         let lost = lost.or(self.world.healing.lost());
+        self.await_default();
         self.finish_jobs();
         let core = if members_change {
             self.settle_members(lost);
@@ -132,6 +133,19 @@ impl<'a> LivenessCheck<'a> {
     fn wait(&mut self, for_ns: u64) {
         self.until = Time(self.until.0 + for_ns);
         self.world.run_until(self.until);
+    }
+
+    /// Waits until the operator has recovered the default keyspace, if it has lost its majority.
+    fn await_default(&mut self) {
+        let deadline = Time(self.until.0 + MEMBERS_SETTLE_MS * MS);
+        while self.world.is_recovering_default() && self.world.violation().is_none() {
+            if self.until >= deadline {
+                let description =
+                    "After healing, the default keyspace is not recovered.".to_owned();
+                return self.world.env.report_violation(Invariant::Liveness, description);
+            }
+            self.wait(self.settling_ns);
+        }
     }
 
     /// Waits until all jobs have ended, and checks what they have left. The replacement of a member

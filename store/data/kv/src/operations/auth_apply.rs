@@ -305,6 +305,15 @@ impl AuthChange<'_> {
         Some(())
     }
 
+    /// Tokens name a revision of the access rules. One that lost entries have made must not come
+    /// again with other users.
+    pub(crate) fn skip_revisions(&mut self, count: u64) {
+        // Before the first user, the rules have no row.
+        if self.auth.revision > 1 {
+            self.set_auth_state(|auth| auth.revision += count);
+        }
+    }
+
     /// Increases the revision of the access rules and returns it.
     fn move_auth_revision(&mut self) -> u64 {
         self.set_auth_state(|auth| auth.revision += 1);

@@ -148,3 +148,20 @@ fn only_the_first_write_after_a_restore_raises_the_revision_to_the_clock() {
         (Revision(5002), Revision(5000), false)
     );
 }
+
+#[test]
+fn a_forced_recovery_skips_the_revisions_of_lost_entries() {
+    let mut kv = abc();
+    let user = quorate_kv::AuthCommand::UserAdd { name: "ann".to_owned(), password_hash: None };
+    apply(&mut kv, Command::Auth(user)).unwrap();
+    let before = kv.commit().unwrap().view;
+
+    let (index, term) = kv.applied();
+    kv.skip_to(quorate_types::LogIndex(index.0 + 100), term, 100);
+    apply(&mut kv, Command::Put(put("a", ""))).unwrap();
+
+    let view = kv.commit().unwrap().view;
+    let skipped = Revision(before.revision().0 + 100);
+    assert_eq!((view.compacted(), view.revision()), (skipped, skipped.next()));
+    assert_eq!(view.auth().revision(), before.auth().revision() + 100);
+}

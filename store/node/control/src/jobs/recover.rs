@@ -5,7 +5,7 @@
 use super::runner::{Context, Runner};
 use super::stop::Stop;
 use crate::interface::{Cluster, Effect, Outcome, Work};
-use quorate_membership::{Phase, Task};
+use quorate_membership::{MemberRefusal, Phase, Task};
 use quorate_node::forced_recovery::{Obstacle, Plan, Recovery, Verdict};
 use quorate_types::{GroupId, Time};
 use std::collections::BTreeMap;
@@ -16,6 +16,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// A shard counts as having no copy when nothing else has changed for this long. A recovered shard
 /// may still split.
 const SETTLING: Duration = Duration::from_secs(3);
+const NEW_CLUSTER: &str = "docs/operating/members.md#recover-from-a-lost-majority";
 
 pub(super) struct Recover {
     index_gap: u64,
@@ -44,10 +45,20 @@ pub fn describe_obstacle(cluster: &Cluster<'_>, obstacle: Obstacle) -> String {
             "{} does not respond or has failed, and may have newer data: restart it, or name it, too",
             cluster.name_of(id)
         ),
-        Obstacle::NoMajority(group) => format!(
-            "the keyspace with the id {group} has etcd keys and no majority: follow \
-             docs/operating/members.md#recover-from-a-lost-majority"
-        ),
+        Obstacle::Minority => {
+            format!("the remaining nodes are no majority of the cluster: follow {NEW_CLUSTER}")
+        }
+        Obstacle::NoDefault => {
+            format!("no remaining node has an intact copy of `default`: follow {NEW_CLUSTER}")
+        }
+        Obstacle::Refused(MemberRefusal::LastReplica) => {
+            "only the lost nodes have a shard of a causal or eventual keyspace: start one of them, \
+             or give it up with --allow-empty"
+                .to_owned()
+        }
+        Obstacle::Refused(refusal) => {
+            format!("the lost nodes cannot be removed ({refusal:?}): follow {NEW_CLUSTER}")
+        }
     }
 }
 
@@ -91,7 +102,7 @@ impl Recover {
         } else if !self.is_done {
             context.note(format!("waits for a leader of {shards}"));
         }
-        context.out.extend(plan.orders.into_iter().map(Effect::Recover));
+        context.out.extend(plan.orders.into_iter().map(Box::new).map(Effect::Recover));
         Ok(())
     }
 }

@@ -199,7 +199,7 @@ fn step(
 async fn carry_out(node: Handle, effect: Effect) -> Option<Input> {
     match effect {
         Effect::Propose { command, notice } => propose(&node, command, notice).await,
-        Effect::Recover(order) => node.order_recovery(order),
+        Effect::Recover(order) => node.order_recovery(*order),
         Effect::Observe => return Some(Input::Observed(observe(&node))),
         Effect::Call { call, work } => {
             return Some(Input::Done { call, outcome: node.work(work).await });

@@ -56,7 +56,7 @@ impl Handle {
                 last_index,
                 "recovering a shard by force: later writes are lost"
             );
-            shard.inbox.complete_while_busy(Event::Input(Input::Recover(order)));
+            shard.inbox.complete_while_busy(Event::Input(Input::Recover(Box::new(order))));
         }
     }
 
@@ -90,6 +90,8 @@ impl Handle {
         let archived = self.backup_progress().unwrap_or_default().archived;
         let mut report =
             RecoveryReport { capacity: self.capacity(), archived, ..RecoveryReport::default() };
+        let users = self.default_keyspace().local_view();
+        report.users_version = (users.auth().revision(), users.auth().is_enabled());
         report.scrub = self.inner.shared.integrity.report.hold().clone();
         report.copies.damaged = self.inner.shared.integrity.damaged_tables().into_keys().collect();
 
@@ -121,10 +123,9 @@ impl Handle {
                 shard.apply.send(ApplyJob::new(MachineInput::Tick));
                 listing.push((*group, shard));
             }
-            report.keys.insert(
-                *group,
-                shard.group.redis().sizes.iter().map(|size| size.keys as u64).sum(),
-            );
+            let redis_keys: u64 =
+                shard.group.redis().sizes.iter().map(|size| size.keys as u64).sum();
+            report.keys.insert(*group, redis_keys + shard.group.view().key_count());
             if own.has_copy && own.members.contains(self.inner.me) {
                 report.copies.shards.insert(*group);
             }

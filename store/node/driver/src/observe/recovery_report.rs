@@ -29,6 +29,9 @@ pub struct RecoveryReport {
     pub lone_writes: BTreeSet<GroupId>,
     pub copies: quorate_control::Copies,
     pub scrub: crate::observe::integrity::ScrubReport,
+    /// The revision of its users and roles, and whether they are enforced. It grows with each
+    /// change: only enabling access control keeps the revision.
+    pub users_version: (u64, bool),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -41,7 +44,8 @@ pub struct PreparedTransaction {
 
 layout! {
     struct RecoveryReport {
-        capacity, groups, keys, prepared, archived, is_damaged, damaged, lone_writes, copies, scrub
+        capacity, groups, keys, prepared, archived, is_damaged, damaged, lone_writes, copies, scrub,
+        users_version
     }
     struct PreparedTransaction { coordinator, keys }
 }

@@ -522,6 +522,7 @@ impl Executor {
             Effect::StoreSnapshot { group, chunk } => {
                 self.apply(group, MachineInput::StoreSnapshot { chunk });
             }
+            Effect::Recover(order) => self.apply(order.group, MachineInput::Recover(order)),
             Effect::Persist { group, index } => {
                 maintenance.send(MaintenanceJob::Persist { group, index });
             }

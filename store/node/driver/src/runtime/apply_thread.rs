@@ -356,10 +356,9 @@ fn replaces_tables(input: &MachineInput) -> bool {
     matches!(
         input,
         MachineInput::StoreSnapshot { .. }
+            | MachineInput::Recover(_)
             | MachineInput::Redis {
-                message: ToMachine::DeleteData { .. }
-                    | ToMachine::AcceptOffer
-                    | ToMachine::Recover(_),
+                message: ToMachine::DeleteData { .. } | ToMachine::AcceptOffer,
                 ..
             }
     )

@@ -857,22 +857,24 @@ impl Group {
     }
 
     /// Does the part of this node in a [forced recovery](crate::forced_recovery).
-    fn on_recover(&mut self, now: Time, order: Order, out: &mut Vec<Effect>) {
+    fn on_recover(&mut self, now: Time, order: Box<Order>, out: &mut Vec<Effect>) {
         // An order is valid only for the state that this replica has reported.
         let own = self.report();
         let (term, index) = order.start;
         let mut is_valid =
             own.is_stranded && own.last == order.last && own.term < term && own.last.1 < index;
         bug!(LATE_RECOVERY_ORDER, is_valid = true);
-        let Some(forwarding) =
-            self.forwarding.as_mut().filter(|_| is_valid && order.node == self.raft.id())
-        else {
+        if !is_valid || order.node != self.raft.id() {
             return;
-        };
+        }
 
-        forwarding.on_snapshot();
+        // The rest of the log is applied without a majority, so no client may get its results.
+        self.requests.fail_sent(out);
+        if let Some(forwarding) = &mut self.forwarding {
+            forwarding.on_snapshot();
+        }
         self.raft_step(now, raft::Input::ContinueAlone { meta: order.meta() }, out);
-        out.push(Effect::Redis { group: self.id, message: ToMachine::Recover(Box::new(order)) });
+        out.push(Effect::Recover(order));
     }
 
     fn raft_deadline(&self) -> Option<Time> {

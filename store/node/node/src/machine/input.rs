@@ -2,6 +2,7 @@
 
 use super::ticket::{Ticket, TicketOutcome};
 use crate::declaration::Keyspace;
+use crate::forced_recovery::Order;
 use crate::input::{Input, SnapshotChunk};
 use crate::machine::tables::StoredState;
 use crate::messages::redis_messages::{RedisResponse, ToMachine};
@@ -54,6 +55,9 @@ pub enum MachineInput {
     StoreSnapshot {
         chunk: SnapshotChunk,
     },
+    /// Store the present data as the snapshot of this order, and respond with
+    /// [`Input::SnapshotStored`].
+    Recover(Box<Order>),
     /// A message from the group or a client to a Redis machine.
     Redis {
         message: ToMachine,

@@ -13,6 +13,7 @@
 
 use crate::coverage_points;
 use crate::declaration::Keyspace;
+use crate::forced_recovery::Order;
 use crate::input::Input;
 use crate::machine::expiry::Expiry;
 use crate::machine::failure::MachineFailure;
@@ -20,7 +21,7 @@ use crate::machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput, Wr
 use crate::machine::maintenance::{Maintenance, MaintenanceOptions};
 use crate::machine::tables::TableSpace;
 use crate::stored_configuration::keep;
-use quorate_consensus::raft::{Entry, Payload};
+use quorate_consensus::raft::{Entry, Payload, SnapshotMeta};
 use quorate_kv::watch::{HubInput, StreamId, WatchHub, WatchMessage};
 use quorate_kv::{AlarmKind, Command, Envelope, HistoryError, Kv, View};
 use quorate_membership::Bootstrapper;
@@ -202,6 +203,7 @@ impl KeysMachine {
             }
             // `Machine::step` stores snapshots, and messages for Redis data do not apply.
             MachineInput::StoreSnapshot { .. } | MachineInput::Redis { .. } => {}
+            MachineInput::Recover(order) => self.recover(now, &order, out)?,
             MachineInput::Declare(keyspace) => self.declare(&keyspace),
             MachineInput::Tick => self.on_tick(now, out)?,
         }
@@ -449,6 +451,47 @@ impl KeysMachine {
         out: &mut Vec<MachineEffect>,
     ) -> Result<(LogIndex, Term), MachineFailure> {
         self.kv = Kv::open_with(tables, self.kv.options()).map_err(MachineFailure::Reopen)?;
+        self.publish_snapshot(now, out)?;
+        Ok(self.kv.applied())
+    }
+
+    /// Does the part of the machine in a [forced recovery](crate::forced_recovery).
+    fn recover(
+        &mut self,
+        now: Time,
+        order: &Order,
+        out: &mut Vec<MachineEffect>,
+    ) -> Result<(), MachineFailure> {
+        let SnapshotMeta { index, term, configuration } = order.meta();
+        let mut lost_entries = index.0 - self.kv.applied().0.0;
+        bug!(REVISIONS_REUSED, lost_entries = 2);
+        self.kv.skip_to(index, term, lost_entries);
+        self.kv.set_configuration(keep(&configuration));
+
+        // The plan has tried this on an older list. If this one refuses, the group still continues,
+        // and the start of the job reports the reason to the operator.
+        let mut list = order.loss.as_ref().and_then(|loss| self.view.members().apply(loss).ok());
+        bug!(LOSS_UNRECORDED, list = None);
+        if let Some(list) = list {
+            self.kv.import_members(list);
+        }
+
+        // The log is reset next.
+        self.kv.commit()?;
+        self.kv.persist_handle().persist()?;
+
+        self.publish_snapshot(now, out)?;
+        let stored = Input::SnapshotStored { group: self.group, index, sequence: 0 };
+        out.push(MachineEffect::ToNode(stored));
+        Ok(())
+    }
+
+    /// Publishes a state that does not follow from the last one by entries.
+    fn publish_snapshot(
+        &mut self,
+        now: Time,
+        out: &mut Vec<MachineEffect>,
+    ) -> Result<(), MachineFailure> {
         let known = std::mem::replace(&mut self.view, self.kv.view());
         self.compact_at = Some(now + COMPACTION_PAUSE);
 
@@ -456,8 +499,7 @@ impl KeysMachine {
         out.push(MachineEffect::Publish { view: self.view.clone(), clock_offset_ns });
         self.report_members(&known, out);
         // The hub's revision is older than the view's, so it reads the difference from the history.
-        self.hub_step(now, HubInput::Applied { events: &[] })?;
-        Ok(self.kv.applied())
+        self.hub_step(now, HubInput::Applied { events: &[] })
     }
 }
 

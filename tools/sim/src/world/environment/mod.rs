@@ -20,9 +20,10 @@ use crate::world::environment::checks::Checks;
 use crate::world::environment::keyspaces::Keyspaces;
 use crate::world::environment::timeline::Timeline;
 use crate::world::environment::timing_seed::TimingSeed;
-use quorate_consensus::raft::Entry;
+use quorate_consensus::raft::{Entry, Payload};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_types::{GroupId, NodeId, Time};
+use quorate_node::forced_recovery::Order;
+use quorate_types::{GroupId, LogIndex, NodeId, Time};
 use std::collections::BTreeMap;
 
 pub struct Environment {
@@ -94,6 +95,24 @@ impl Environment {
             );
         }
         if group == DEFAULT_GROUP && self.catalog_changes() {
+            self.checks.follow_catalog(now, &self.scenario, &mut self.keyspaces);
+        }
+    }
+
+    /// A machine has carried out `order`. It had applied the log up to `before`.
+    pub fn on_recovered(&mut self, order: &Order, before: LogIndex, has_etcd_keys: bool) {
+        // The skipped positions must be like entries that change nothing.
+        let at = order.meta();
+        for index in (before.0 + 1..=at.index.0).map(LogIndex) {
+            let payload = Payload::Configuration(at.configuration.clone());
+            self.on_apply(order.node, order.group, &Entry { index, term: at.term, payload });
+        }
+
+        let now = self.now();
+        if has_etcd_keys {
+            self.oracle(order.group).on_recovered(now, at.index.0 - before.0, order.loss.as_ref());
+        }
+        if order.group == DEFAULT_GROUP && self.catalog_changes() {
             self.checks.follow_catalog(now, &self.scenario, &mut self.keyspaces);
         }
     }

@@ -10,12 +10,11 @@ use crate::world::environment::timing_seed::Topic;
 use crate::world::nodes::inline::InlineThreads;
 use crate::world::{MS, coverage_points};
 use quorate_archive::ShardState;
-use quorate_consensus::raft::{Entry, Payload};
 use quorate_kv::{Kv, View};
 use quorate_membership::Bootstrapper;
 use quorate_node::{
     ChunkRequest, Input, Machine, MachineEffect, MachineInput, SnapshotReader, Staleness,
-    StoredState, ToMachine,
+    StoredState,
 };
 use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_table::{MemoryTables, Persist};
@@ -213,12 +212,14 @@ impl ApplyThread {
         }
 
         let recovers = match &input {
-            MachineInput::Redis { message: ToMachine::Recover(order), .. } => Some(order.meta()),
+            MachineInput::Recover(order) => Some(order.clone()),
             _ => None,
         };
         let installs = installs_snapshot(&input);
-        let before =
-            if let Machine::Redis(machine) = machine { machine.state().0 } else { LogIndex(0) };
+        let before = match machine {
+            Machine::Redis(machine) => machine.state().0,
+            Machine::Keys(machine) => machine.view().applied().0,
+        };
         let applies = match &input {
             MachineInput::Apply { entries } => entries.last().map(|last| (last.index, last.term)),
             _ => None,
@@ -234,12 +235,8 @@ impl ApplyThread {
             return None;
         }
 
-        if let Some(at) = recovers {
-            // The skipped positions must be like entries that change nothing.
-            for index in (before.0 + 1..=at.index.0).map(LogIndex) {
-                let payload = Payload::Configuration(at.configuration.clone());
-                env.on_apply(id, group, &Entry { index, term: at.term, payload });
-            }
+        if let Some(order) = recovers {
+            env.on_recovered(&order, before, matches!(machine, Machine::Keys(_)));
             env.timeline.note(id, || format!("it recovers shard {group}"));
         }
 

@@ -226,6 +226,10 @@ impl World {
             Effect::StoreSnapshot { group, chunk } => {
                 host.queue_machine(group, MachineInput::StoreSnapshot { chunk }, env);
             }
+            Effect::Recover(order) => {
+                env.oracle(order.group).on_forced(order.last.1);
+                host.queue_machine(order.group, MachineInput::Recover(order), env);
+            }
             Effect::ReadReady { group, sequences, staleness } => {
                 host.up().machine(group).staleness = staleness;
                 for sequence in sequences {

@@ -37,7 +37,7 @@ const STALL_MAX_NS: u64 = 2_000 * MS;
 /// Each order of a recovery arrives a second time, at most this late.
 const LATE_ORDER_MAX_NS: u64 = 1_000 * MS;
 /// The oracles keep each position.
-const INDEX_GAP: u64 = 100;
+pub(crate) const INDEX_GAP: u64 = 100;
 
 pub struct Control {
     /// `None` during a step.
@@ -195,7 +195,7 @@ impl World {
             Effect::Call { call, work: Work::Write { keyspace, command } } => {
                 self.call_keys(id, call, keyspace, Some(*command));
             }
-            Effect::Recover(order) => self.send_order(order),
+            Effect::Recover(order) => self.send_order(&order),
         }
     }
 
@@ -269,10 +269,10 @@ impl World {
         survey
     }
 
-    fn send_order(&mut self, order: Order) {
+    pub(crate) fn send_order(&mut self, order: &Order) {
         let mut rng = self.env.timeline.decide(Topic::Control, order.node);
         for delay in [rng.below(DELAY_MAX_NS), rng.below(LATE_ORDER_MAX_NS)] {
-            let input = Local::Report(quorate_node::Input::Recover(order));
+            let input = Local::Report(quorate_node::Input::Recover(Box::new(order.clone())));
             self.env.timeline.schedule_local(self.hosts[&order.node].incarnation(), delay, input);
         }
     }

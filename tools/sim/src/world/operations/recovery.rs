@@ -1,14 +1,17 @@
 //! The loss of several nodes, and the operator who runs `quorate member recover`. That starts a
-//! job.
+//! job. If the default keyspace has lost its majority, the command recovers that first.
 //!
 //! The nodes are lost at a moment at which each shard has a survivor with all committed entries. So
 //! a right recovery loses nothing, and all checks stay in force.
 
 use crate::world::environment::event::Event;
+use crate::world::operations::control::INDEX_GAP;
 use crate::world::{MS, World, coverage_points};
 use quorate_consensus::raft::Raft;
 use quorate_control::jobs;
 use quorate_membership::Task;
+use quorate_node::declaration::DEFAULT_GROUP;
+use quorate_node::forced_recovery::Recovery;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 
@@ -23,6 +26,8 @@ pub struct Progress {
     pub has_begun: bool,
     /// Whether a shard has lost its majority with them.
     has_lost_majority: bool,
+    /// Whether the default keyspace is among these.
+    has_lost_default: bool,
     rounds: u64,
 }
 
@@ -47,6 +52,7 @@ impl World {
                 let has_lost_majority =
                     self.env.checks.groups().any(|group| self.needs_any_of(group, &lost));
                 self.recovery.has_lost_majority = has_lost_majority;
+                self.recovery.has_lost_default = self.needs_any_of(DEFAULT_GROUP, &lost);
 
                 lost.iter().for_each(|id| self.crash(*id, true));
                 self.recovery.off = lost;
@@ -58,17 +64,22 @@ impl World {
         // A job can create shards after the loss. Nobody can know that these are empty, so the
         // operator must say it. The checks still report each committed entry that is lost.
         let allows_empty = self.env.scenario.has_faults_and_copies();
+        let recovery = Recovery { lost: lost.clone(), allows_empty, index_gap: INDEX_GAP };
         let task = Task::Recover { lost, allows_empty };
         let job = self.env.checks.members().jobs.values().find(|job| job.task == task);
         if job.is_some_and(|job| job.phase.has_ended()) {
             coverage_points::MAJORITY_RECOVERED.reach_if(|| self.recovery.has_lost_majority);
-
-            // Somebody starts one of the lost nodes by mistake.
-            return self.recovery.off.pop_first().into_iter().for_each(|id| self.restart(id));
+            coverage_points::DEFAULT_RECOVERED.reach_if(|| self.recovery.has_lost_default);
+            return self.start_lost_node(&recovery.lost);
         }
+
+        // Each round uses another node, like a command that is interrupted and repeated.
         self.recovery.rounds += 1;
         let id = NodeId(1 + self.recovery.rounds % self.env.scenario.hosts());
         if job.is_none() && self.hosts.is_up(id) && !self.hosts.is_paused(id) {
+            if self.recovery.has_lost_default {
+                self.recover_default(id, &recovery);
+            }
             let started = self.with_cluster(id, |cluster| jobs::start(cluster, task, ""));
             started
                 .into_iter()
@@ -76,6 +87,35 @@ impl World {
                 .for_each(|change| _ = self.kv(id).propose(change.into()));
         }
         self.env.timeline.schedule(ROUND_NS, Event::Recover);
+    }
+
+    /// Does one round of the request that `id` has received.
+    fn recover_default(&mut self, id: NodeId, recovery: &Recovery) {
+        let reports =
+            self.reports(id).into_iter().map(|(id, report)| (id, report.groups)).collect();
+        let plan = self.with_cluster(id, |cluster| recovery.plan(&cluster.metadata, &reports));
+        if let Some(order) = plan.ok().and_then(|plan| plan.default_order) {
+            self.send_order(&order);
+        }
+    }
+
+    /// Somebody starts one of the lost nodes by mistake. The voters of a lost default keyspace all
+    /// return, each when the one before has stopped: together, they would be a second cluster.
+    fn start_lost_node(&mut self, lost: &BTreeSet<NodeId>) {
+        let have_stopped =
+            lost.difference(&self.recovery.off).all(|id| !self.hosts[id].can_start());
+        if have_stopped && let Some(id) = self.recovery.off.pop_first() {
+            self.restart(id);
+        }
+        if self.recovery.has_lost_default && !self.recovery.off.is_empty() {
+            self.env.timeline.schedule(ROUND_NS, Event::Recover);
+        }
+    }
+
+    /// Whether the default keyspace has lost its majority, and the job has not started yet.
+    pub(crate) fn is_recovering_default(&self) -> bool {
+        let mut jobs = self.env.checks.members().jobs.values();
+        self.recovery.has_lost_default && !jobs.any(|job| matches!(job.task, Task::Recover { .. }))
     }
 
     /// Whether a shard may have only one replica, because the lost nodes are not replaced yet.

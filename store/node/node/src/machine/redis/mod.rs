@@ -263,9 +263,7 @@ impl RedisMachine {
             MachineInput::Redis { message: ToMachine::DeleteData { appended }, .. } => {
                 self.delete_data(now, appended, out)?;
             }
-            MachineInput::Redis { message: ToMachine::Recover(order), .. } => {
-                self.recover(now, &order, out)?;
-            }
+            MachineInput::Recover(order) => self.recover(now, &order, out)?,
             MachineInput::Redis { message: ToMachine::Execute { mut requests }, unix } => {
                 // The rows of backups are kept here, not in the replica.
                 requests.retain(|request| {

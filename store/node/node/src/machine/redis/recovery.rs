@@ -17,7 +17,8 @@ impl RedisMachine {
         self.replica.prepared_keys()
     }
 
-    /// Handles [`ToMachine::Recover`](crate::ToMachine::Recover).
+    /// Handles [`MachineInput::Recover`](crate::MachineInput::Recover). Deleted data counts as
+    /// empty.
     pub(super) fn recover(
         &mut self,
         now: Time,

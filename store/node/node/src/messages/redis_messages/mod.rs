@@ -217,9 +217,6 @@ pub enum ToMachine {
     /// Other nodes keep this group now: delete the data. Everything that was committed is applied.
     /// The proposals with numbers above `appended` are in no log.
     DeleteData { appended: u64 },
-    /// Store the present data as the snapshot of this order, and respond with
-    /// [`crate::Input::SnapshotStored`]. Deleted data counts as empty.
-    Recover(Box<crate::forced_recovery::Order>),
     /// This member has stopped responding, so no element must be popped for its waiting clients. If
     /// it is alive, it sends their requests again.
     MemberLost { id: NodeId },

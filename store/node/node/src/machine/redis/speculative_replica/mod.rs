@@ -302,7 +302,7 @@ impl SpeculativeReplica {
                     self.range.begin_attempt(now, at);
                 }
             }
-            ToMachine::DeleteData { .. } | ToMachine::AcceptOffer | ToMachine::Recover(_) => {
+            ToMachine::DeleteData { .. } | ToMachine::AcceptOffer => {
                 unreachable!("the machine does this")
             }
             ToMachine::Forget { origin } => {
