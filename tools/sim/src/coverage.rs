@@ -54,7 +54,7 @@ pub const RARE: [&str; 20] = [
     "node: a replica deleted its data because other nodes keep it now",
     "sim: the tables of a leaderless replica failed",
     "sim: a node that had lost its disk was recognized by another one",
-    "raft: a leader stepped down for its slow disk",
+    "raft: a leader that had resigned stepped down without a successor",
     "raft: a snapshot was begun anew because the machine lost it",
     "raft: a snapshot was installed and the log after it was kept",
     "node: a snapshot that began again was read from the view that was kept",

@@ -76,6 +76,9 @@ quorate_types::named! {
         /// If the only fault is a broken link between two nodes, no request waits or fails 3 s
         /// later.
         BrokenLink = "all clients are served again within 3 s after one link breaks",
+        /// If the only fault is that a leader cannot send large messages, other nodes serve clients
+        /// again. If the only faults are slow disks, each shard gets at most two new leaders.
+        Leaders = "a leader whose entries are lost goes, and slow disks cause no series of elections",
         /// If the only faults are low disks, and perhaps one node that is down, each shard decides
         /// by the room of its own replicas.
         Room = "a full node stops only the growth of shards that need it, and pauses in the others",

@@ -32,6 +32,7 @@ struct Hunt {
     redis: bool,
     leaderless: bool,
     sharded: bool,
+    bad_leaders: bool,
     broken_link: bool,
     low_disks: bool,
     feature: Option<Feature>,
@@ -51,6 +52,7 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
         redis: false,
         leaderless: false,
         sharded: false,
+        bad_leaders: false,
         broken_link: false,
         low_disks: false,
         feature: None,
@@ -117,6 +119,10 @@ const fn with_stale_reads(bug: Bug, seeds: u64) -> Hunt {
         workloads: &[Workload::Register, Workload::Deletes],
         ..cross_shard(bug, seeds)
     }
+}
+
+const fn with_bad_leaders(bug: Bug, seeds: u64) -> Hunt {
+    Hunt { bad_leaders: true, ..anywhere(bug, seeds) }
 }
 
 const fn with_broken_link(bug: Bug, seeds: u64) -> Hunt {
@@ -364,6 +370,11 @@ const HUNTS: &[Hunt] = &[
     with_backup(bugs::BACKUP_NAME_REUSED, 200),
     with_backup(bugs::BACKUP_EXPIRED_EARLY, 200),
     with_backup(bugs::BACKUP_TIME_OF_UPLOAD, 200),
+    with_bad_leaders(bugs::STUCK_LEADER_STAYS, 50),
+    with_bad_leaders(bugs::RESIGNED_LEADER_CAMPAIGNS, 100),
+    with_bad_leaders(bugs::RESIGNED_LEADER_PREFERRED, 400),
+    with_bad_leaders(bugs::SLOW_DISKS_UNCOMPARED, 100),
+    with_bad_leaders(bugs::RESIGNATIONS_WITHOUT_BACKOFF, 100),
     with_broken_link(bugs::ONE_WAY_LINK_TRUSTED, 50),
     with_broken_link(bugs::LOST_REQUESTS_FORGOTTEN, 50),
     with_low_disks(bugs::ANY_FULL_NODE_COUNTS, 200),
@@ -498,6 +509,7 @@ fn options(hunt: &Hunt) -> DrawOptions {
         sharded: Some(hunt.sharded),
         learners,
         detours: Some(false),
+        bad_leaders: hunt.bad_leaders,
         broken_link: Some(hunt.broken_link),
         stale_reads: hunt.stale_reads,
         low_disks: hunt.low_disks,

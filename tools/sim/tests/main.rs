@@ -1,5 +1,6 @@
 //! All integration tests of this crate. One program is built faster than one for each file.
 
+mod bad_leaders;
 mod catalog;
 mod clients;
 mod determinism;

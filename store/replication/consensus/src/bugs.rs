@@ -24,6 +24,12 @@ quorate_types::bugs! {
     ELECTION_DURING_VOTE, "election-during-vote", "A member begins a new election while its vote in the current one still waits for its disk.";
     IGNORE_REJECTION_HINT, "ignore-rejection-hint", "A leader ignores a follower's rejection and sends the same entries again.";
     DUPLICATE_FORWARD_APPENDED, "duplicate-forward-appended", "A forwarded proposal that arrives twice is appended twice.";
+    // Raft: resignations.
+    STUCK_LEADER_STAYS, "stuck-leader-stays", "A leader stays as long as a quorum responds to heartbeats, although its entries do not commit.";
+    RESIGNED_LEADER_CAMPAIGNS, "resigned-leader-campaigns", "A leader that has resigned takes part in the next election, and wins with its longer log.";
+    RESIGNED_LEADER_PREFERRED, "resigned-leader-preferred", "The balancing of leaders hands the leadership back to a member that has just resigned.";
+    SLOW_DISKS_UNCOMPARED, "slow-disks-uncompared", "A leader resigns for its slow disk, although no other disk is faster.";
+    RESIGNATIONS_WITHOUT_BACKOFF, "resignations-without-backoff", "Each leader resigns after the same time, although the one before did no better.";
     // Raft: members.
     CHANGE_WITHOUT_JOINT, "change-without-joint", "The voters change in one step, without a joint configuration.";
     CHANGE_UNCOMMITTED, "change-uncommitted", "A membership change starts before the previous one is committed.";

@@ -4,6 +4,7 @@ mod claims_core;
 mod claims_extensions;
 mod claims_snapshots;
 mod gaps;
+mod resignation;
 mod scenarios;
 mod support;
 mod wire;

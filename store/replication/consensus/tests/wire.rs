@@ -98,7 +98,10 @@ fn election_body() -> impl Strategy<Value = Body> {
         }),
         (any::<bool>(), 0..400u64)
             .prop_map(|(granted, term)| Body::VoteReply { granted, gap_before: Term(term) }),
-        Just(Body::TimeoutNow),
+        prop_oneof![
+            Just(Body::TimeoutNow),
+            (0..400u64).prop_map(|in_a_row| Body::Resign { in_a_row })
+        ],
         Just(Body::Retain { retention: quorate_consensus::raft::Retention::unknown() }),
     ]
 }
@@ -269,6 +272,7 @@ fn golden_messages() -> Vec<(&'static str, Message)> {
         ("read_index", Body::ReadIndex { id: ReadId(77) }),
         ("read_index_reply", Body::ReadIndexReply { id: ReadId(77), index: Some(last_index) }),
         ("timeout_now", Body::TimeoutNow),
+        ("resign", Body::Resign { in_a_row: 2 }),
     ];
     bodies.into_iter().map(|(name, body)| (name, Message { term: Term(7), body })).collect()
 }

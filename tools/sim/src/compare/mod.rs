@@ -113,7 +113,6 @@ fn scenario(protocol: Protocol, nodes: u64, timing: Timing, timing_seed: u64) ->
         heartbeat_ms: timing.heartbeat_ms,
         election_min_ms: timing.election_ms.0,
         election_max_ms: timing.election_ms.1,
-        disk_stall_ms: 2 * timing.election_ms.1,
         network,
         disk: DiskSettings { sync_max_us: 0, ..DiskSettings::default() },
         ..Settings::plain(nodes)

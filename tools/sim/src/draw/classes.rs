@@ -49,7 +49,7 @@ impl FaultClass {
                 FaultClass::Partition
             }
             FaultKind::Clog { .. } => FaultClass::Clog,
-            FaultKind::Degrade { .. } => FaultClass::Degrade,
+            FaultKind::Degrade { .. } | FaultKind::LoseLarge { .. } => FaultClass::Degrade,
             FaultKind::Crash { .. } | FaultKind::OldCopy { .. } => FaultClass::Crash,
             FaultKind::Pause { .. } => FaultClass::Pause,
             FaultKind::SlowDisk { .. } => FaultClass::SlowDisk,

@@ -25,6 +25,7 @@
 //! | `exchange` | many membership changes at once, together with faults |
 //! | `lost_disk` | a disk that is lost during membership changes |
 //! | `detection` | whether nodes notice stalls and failures |
+//! | `bad_leaders` | runs in which a leader loses large messages, or the disks stay slow |
 //! | `links` | whether nodes route around broken links; runs with one broken link |
 //! | `low_disks` | runs in which some disks stay low |
 //! | `numbered` | clients that number their writes |
@@ -35,6 +36,7 @@
 //! | `protocol` | runs of a single consensus protocol |
 //! | `choice` | random choices from tables |
 
+mod bad_leaders;
 mod bursts;
 mod catalog;
 mod choice;
@@ -119,6 +121,9 @@ pub struct DrawOptions {
     pub broken_link: Option<bool>,
     /// Exactly these features. None may have an [unmet need](Feature::unmet_need).
     pub features: Option<BTreeSet<Feature>>,
+    /// Whether a leader loses large messages, or the disks stay slow. No seed has such a run by
+    /// itself.
+    pub bad_leaders: bool,
     /// Whether many reads of shards are stale, also on nodes without a replica. No seed has that
     /// many by itself.
     pub stale_reads: bool,
@@ -153,6 +158,7 @@ impl Default for DrawOptions {
             detours: None,
             broken_link: None,
             features: None,
+            bad_leaders: false,
             stale_reads: false,
             low_disks: false,
             faults: FaultClass::ALL.into(),
@@ -198,6 +204,9 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
 fn draw_plain(seed: u64, options: &DrawOptions) -> Scenario {
     if options.low_disks {
         return low_disks::draw(seed, options);
+    }
+    if options.bad_leaders {
+        return bad_leaders::draw(seed, options);
     }
     if let Some(scenario) = links::broken_link(seed, options) {
         return scenario;

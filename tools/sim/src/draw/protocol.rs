@@ -61,7 +61,6 @@ pub fn draw(seed: u64, protocol: Protocol, options: &DrawOptions) -> Scenario {
         heartbeat_ms: settings.heartbeat_ms,
         election_min_ms: settings.election_min_ms,
         election_max_ms: settings.election_max_ms,
-        disk_stall_ms: settings.disk_stall_ms,
         network: settings.network,
         disk: settings.disk,
         clocks: settings.clocks,

@@ -11,14 +11,15 @@ use crate::scenario::{Bounds, ClockSettings, DiskSettings, NetworkSettings, Sett
 use quorate_node::CHECKPOINT_INTERVAL;
 use quorate_types::Rng;
 
-/// Heartbeat interval, minimum and maximum election timeout, disk stall timeout, in milliseconds.
-const TIMEOUTS_MS: [(u64, [u64; 4]); 6] = [
-    (10, [50, 150, 300, 600]),
-    (1, [20, 60, 120, 400]),
-    (1, [100, 200, 400, 800]),
-    (1, [50, 100, 150, 500]),
-    (1, [30, 300, 900, 1_000]),
-    (1, [50, 150, 300, 150]),
+/// Heartbeat interval, minimum and maximum election timeout in milliseconds, and the slowest sync
+/// in microseconds. A vote needs a sync within the election timeout.
+const TIMES: [(u64, [u64; 4]); 6] = [
+    (10, [50, 150, 300, 90_000]),
+    (1, [20, 60, 120, 36_000]),
+    (1, [100, 200, 400, 120_000]),
+    (1, [50, 100, 150, 60_000]),
+    (1, [30, 300, 900, 180_000]),
+    (1, [50, 150, 300, 37_500]),
 ];
 /// In a third of the seeds, lease reads are enabled and assume this maximum clock drift.
 const LEASE_READS_PPM: [(u64, Option<u32>); 4] =
@@ -98,13 +99,10 @@ pub struct Allowed {
 
 /// The settings of a cluster with `nodes` nodes.
 pub fn draw(rng: &mut Rng, nodes: u64, allowed: Allowed) -> Settings {
-    let [heartbeat_ms, election_min_ms, election_max_ms, disk_stall_ms] =
-        weighted(rng, &TIMEOUTS_MS);
+    let [heartbeat_ms, election_min_ms, election_max_ms, sync_max_us] = weighted(rng, &TIMES);
     let lease_reads_ppm = weighted(rng, &LEASE_READS_PPM);
     let network = network(&mut rng.fork(), nodes, 1_000 * election_min_ms, allowed.bad_network);
-    // Syncs must be fast enough: a vote needs one within the election timeout, and a leader needs
-    // several within its disk stall timeout.
-    let disk = disk(&mut rng.fork(), (600 * election_min_ms).min(250 * disk_stall_ms));
+    let disk = disk(&mut rng.fork(), sync_max_us);
     let apply_max_us = banded(rng, &APPLY_MAX_US);
     let mut bounds = bounds(&mut rng.fork());
     let snapshot_chunk_bytes = banded(rng, &CHUNK_BYTES);
@@ -120,7 +118,6 @@ pub fn draw(rng: &mut Rng, nodes: u64, allowed: Allowed) -> Settings {
         heartbeat_ms,
         election_min_ms,
         election_max_ms,
-        disk_stall_ms,
         lease_reads_ppm,
         network,
         disk,

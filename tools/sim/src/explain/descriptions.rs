@@ -18,6 +18,11 @@ pub fn describe_fault(kind: &FaultKind) -> String {
         FaultKind::Isolate { target, direction } => {
             format!("everything {} {} is lost", describe_direction(*direction), whom(*target))
         }
+        FaultKind::LoseLarge { target, direction, above_bytes } => format!(
+            "messages of more than {above_bytes} bytes {} {} are lost",
+            describe_direction(*direction),
+            whom(*target)
+        ),
         FaultKind::Clog { links } => {
             format!("messages on {} are delayed, and arrive together afterwards", named(links))
         }

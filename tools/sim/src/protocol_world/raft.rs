@@ -44,7 +44,6 @@ impl Core for RaftCore {
             election_timeout_min: config.timeout_min,
             election_timeout_max: config.timeout_max,
             heartbeat_interval: config.heartbeat,
-            disk_stall_timeout: 2 * config.timeout_max,
             ..raft::Config::new(config.id)
         };
         let raft = Raft::new(settings, restored, now, seed);

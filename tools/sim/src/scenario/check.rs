@@ -429,6 +429,7 @@ impl FaultKind {
             | FaultKind::Degrade { .. }
             | FaultKind::Transfer { .. } => None,
             FaultKind::Isolate { target, .. }
+            | FaultKind::LoseLarge { target, .. }
             | FaultKind::Crash { target, .. }
             | FaultKind::Pause { target }
             | FaultKind::SlowDisk { target, .. }

@@ -39,7 +39,6 @@ impl Settings {
             reads_log_from_disk: bounds.log_retention_kib > 0,
             snapshot_retry: Duration::from_millis(bounds.snapshot_retry_ms),
             lease_reads: self.lease_reads_ppm,
-            disk_stall_timeout: Duration::from_millis(self.disk_stall_ms),
             ..Config::new(id)
         }
     }
@@ -119,7 +118,7 @@ impl Settings {
     }
 
     /// Whether a cluster can elect a leader and serve requests when all nodes are up. This requires
-    /// that messages and syncs are fast enough for the timeouts of followers and leaders.
+    /// that messages and syncs are fast enough for the election timeout.
     #[must_use]
     pub fn can_serve(&self) -> bool {
         let network = &self.network;
@@ -129,7 +128,7 @@ impl Settings {
         let slowest_us = network.base_us + network.jitter_us + network.region_us * distance * 3 / 2;
         let slow_us = if network.tail_per_mille == 0 { 0 } else { network.tail_ms * 1_000 };
         let election_us = self.election_min_ms * 1_000;
-        let timeout_us = (election_us * 3 / 5).min(self.disk_stall_ms * 1_000 / 4);
+        let timeout_us = election_us * 3 / 5;
         slowest_us.max(slow_us) <= election_us / 4 && self.disk.sync_max_us <= timeout_us
     }
 }

@@ -15,7 +15,6 @@ impl Default for Settings {
             heartbeat_ms: 50,
             election_min_ms: 150,
             election_max_ms: 300,
-            disk_stall_ms: 600,
             lease_reads_ppm: None,
             network: NetworkSettings::default(),
             disk: DiskSettings::default(),

@@ -26,6 +26,9 @@ pub enum FaultKind {
     },
     /// All messages to or from one node are lost.
     Isolate { target: Target, direction: Direction },
+    /// The large messages to or from one node are lost, as on a link with a wrong MTU. Those for
+    /// elections and heartbeats have their own connection, and always pass.
+    LoseLarge { target: Target, direction: Direction, above_bytes: u64 },
     /// Messages on these links are delayed until the fault ends, and then arrive together.
     Clog { links: Vec<Link> },
     /// The whole network gets worse.
@@ -170,6 +173,7 @@ impl FaultKind {
         match self {
             FaultKind::Partition { .. } => "partition",
             FaultKind::Isolate { .. } => "isolate",
+            FaultKind::LoseLarge { .. } => "lose-large",
             FaultKind::Clog { .. } => "clog",
             FaultKind::Degrade { .. } => "degrade",
             FaultKind::Crash { .. } => "crash",

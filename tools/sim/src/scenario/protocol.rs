@@ -67,11 +67,12 @@ impl Scenario {
 }
 
 impl FaultKind {
-    /// Whether the fault needs the disks or operators of the product.
+    /// Whether the fault needs the disks, connections or operators of the product.
     fn needs_product(&self) -> bool {
         matches!(
             self,
             FaultKind::FailSync { .. }
+                | FaultKind::LoseLarge { .. }
                 | FaultKind::FullDisk { .. }
                 | FaultKind::LowDisk { .. }
                 | FaultKind::OldCopy { .. }

@@ -11,8 +11,6 @@ pub struct Settings {
     pub election_min_ms: u64,
     /// Maximum election timeout.
     pub election_max_ms: u64,
-    /// A leader steps down when its disk stalls for this time.
-    pub disk_stall_ms: u64,
     /// Enables lease reads, which assume that clocks drift by at most this much. The clocks of the
     /// scenario must comply. If absent, every read contacts a quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -13,9 +13,8 @@ use toml::{Table, Value};
 
 /// A timing seed below this value is not reduced further.
 const SMALL_TIMING_SEED: u64 = 8;
-/// The timeouts of elections and disk stalls depend on one another, so they are reset together
-/// first.
-const TIMES: [&str; 4] = ["heartbeat_ms", "election_min_ms", "election_max_ms", "disk_stall_ms"];
+/// The timeouts depend on one another, so they are reset together first.
+const TIMES: [&str; 3] = ["heartbeat_ms", "election_min_ms", "election_max_ms"];
 
 pub(super) fn simplify(search: &mut Search<'_>) {
     leave_keyspaces_out(search);

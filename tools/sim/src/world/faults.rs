@@ -1,6 +1,6 @@
 //! Starts and ends faults, and heals a core of nodes for phase two.
 
-use crate::scenario::{FaultKind, Link, Target, Wiped};
+use crate::scenario::{Direction, FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
 use crate::world::devices::disk::HostDisk;
 use crate::world::devices::network::Degraded;
@@ -164,6 +164,7 @@ impl World {
             FaultKind::ClockStrobe { .. } => self.strobe(fault, false),
 
             FaultKind::Isolate { .. }
+            | FaultKind::LoseLarge { .. }
             | FaultKind::Partition { .. }
             | FaultKind::Clog { .. }
             | FaultKind::Degrade { .. }
@@ -210,6 +211,21 @@ impl World {
             (FaultKind::Unmount { .. }, Some(id)) => self.mount(id),
             _ => {}
         }
+    }
+
+    /// Whether a fault loses a bulk message of this size.
+    pub(super) fn is_too_large(&self, from: NodeId, to: NodeId, len_bytes: u64) -> bool {
+        let loses = |(fault, active): (&usize, &Active)| {
+            let FaultKind::LoseLarge { direction, above_bytes, .. } =
+                self.env.scenario.faults[*fault].kind
+            else {
+                return false;
+            };
+            let is_affected = active.target == Some(from) && direction != Direction::In
+                || active.target == Some(to) && direction != Direction::Out;
+            is_affected && len_bytes > above_bytes
+        };
+        self.healed_at.is_none() && self.faults.active.iter().any(loses)
     }
 
     /// Restarts a node that has failed, as an operator would.

@@ -30,6 +30,11 @@ const REPLICAS_SETTLE_MS: u64 = 2500;
 /// that takes.
 const MEMBERS_SETTLE_MS: u64 = 10_000;
 
+/// A member that has resigned is avoided for at most this long, in runs of the usual length.
+const AVOIDED_MS: u64 = 400_000;
+/// A leader hands over to a preferred member within this time.
+const HANDOVER_MS: u64 = 4_000;
+
 /// A job ends within this time, even if each of its attempts waits for a node that is not healed.
 const JOBS_END_MS: u64 = 130_000;
 /// In the end, the time of a replica may differ from the right one by this much.
@@ -84,6 +89,7 @@ impl<'a> LivenessCheck<'a> {
             self.wait(LAST_CALLS_MS * MS);
         }
 
+        self.outwait_resignations();
         let lost = lost.or(self.world.healing.lost());
         self.await_default();
         self.finish_jobs();
@@ -300,6 +306,31 @@ impl<'a> LivenessCheck<'a> {
                 format!("after healing, node {id} does not respond to its {open} within {ms} ms");
             self.world.env.report_violation(Invariant::Liveness, description);
         }
+    }
+
+    /// Waits until members that have resigned may lead again, if the leader has a declared region.
+    fn outwait_resignations(&mut self) {
+        if self.world.env.scenario.redis.as_ref().is_none_or(|redis| redis.leader_region.is_none())
+        {
+            return;
+        }
+
+        let is_avoiding = |World { hosts, env, .. }: &World| {
+            let core = hosts.core(&env.scenario);
+            let main = env.keyspaces.main();
+            let leader = hosts.leader_of(main).and_then(|id| hosts.running(id)?.group(main));
+            leader.is_some_and(|group| core.iter().any(|id| group.raft().has_resigned(*id)))
+        };
+        if !is_avoiding(self.world) {
+            return;
+        }
+
+        for _ in 0..AVOIDED_MS / HANDOVER_MS {
+            if is_avoiding(self.world) {
+                self.wait(HANDOVER_MS * MS);
+            }
+        }
+        self.wait(HANDOVER_MS * MS);
     }
 
     fn check_final_state(self, core: &[NodeId]) {

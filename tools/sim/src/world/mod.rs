@@ -8,10 +8,11 @@
 //! out effects (`executor`), starts and stops nodes (`lifecycle`, `membership`), changes keyspaces
 //! (`operator`, `catalog`), runs controllers (`control`), and injects faults (`faults`). The
 //! components do not depend on it. Each one keeps its own state, and gets the `Environment` as an
-//! argument. Only `liveness`, `broken_link` and `low_disks` drive the world.
+//! argument. Only `liveness`, `bad_leaders`, `broken_link` and `low_disks` drive the world.
 //!
 //! **Invariant:** everything that happens follows from the scenario.
 
+mod bad_leaders;
 mod broken_link;
 mod clients;
 pub mod coverage_points;
@@ -127,6 +128,7 @@ impl World {
     pub fn run(&mut self) {
         let faulty = Time::from_millis(self.env.scenario.faulty_ms);
         let healing = Time::from_millis(self.env.scenario.faulty_ms + self.env.scenario.healing_ms);
+        self.check_bad_leaders();
         self.check_broken_link();
         self.check_low_disks();
         self.run_until(faulty);

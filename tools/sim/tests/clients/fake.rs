@@ -104,7 +104,6 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         heartbeat_ms: 50,
         election_min_ms: 100,
         election_max_ms: 200,
-        disk_stall_ms: 1000,
         lease_reads_ppm: None,
         network,
         disk: DiskSettings { sync_max_us: 1, segment_kib: 1, persist_every_ms: 1, max_batch: 1 },

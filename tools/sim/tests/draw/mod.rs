@@ -61,7 +61,6 @@ fn config(scenario: &Scenario) -> Config {
         max_log_tail_entries: bounds.log_tail_entries as usize,
         snapshot_retry: Duration::from_millis(bounds.snapshot_retry_ms),
         lease_reads: settings.lease_reads_ppm,
-        disk_stall_timeout: Duration::from_millis(settings.disk_stall_ms),
         ..Config::new(NodeId(1))
     }
 }
@@ -93,7 +92,7 @@ fn every_configuration_is_valid_and_fits_its_network_and_disk() {
             "{}",
             scenario.note
         );
-        assert!(settings.disk.sync_max_us <= 250 * settings.disk_stall_ms, "{}", scenario.note);
+        assert!(settings.disk.sync_max_us <= 600 * settings.election_min_ms, "{}", scenario.note);
         assert!(
             (8..=128).contains(&settings.disk.segment_kib)
                 && (1..=16).contains(&settings.disk.max_batch)

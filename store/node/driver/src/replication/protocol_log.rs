@@ -213,6 +213,11 @@ fn describe(direction: Direction, body: &Body) -> Option<(&'static str, Option<L
         Body::VoteReply { granted: true, .. } => ("granted a vote", "got a vote", None),
         Body::VoteReply { .. } => ("denied a vote", "was denied a vote", None),
         Body::TimeoutNow => ("offered the leadership", "was offered the leadership", None),
+        Body::Resign { .. } => (
+            "resigned as leader, because its disk or its network delays entries",
+            "the leader resigned, because its disk or its network delays entries",
+            None,
+        ),
 
         Body::AppendRejected { hint_index, .. } => (
             "rejected entries that do not continue the log",

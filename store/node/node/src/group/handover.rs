@@ -4,7 +4,8 @@
 //! balance of leaders.
 //!
 //! **Invariant:** a preference never moves the leadership to a member that the backup avoids. So
-//! the two reasons cannot pass the leadership back and forth.
+//! the two reasons cannot pass the leadership back and forth. No reason moves it to a member that
+//! has just resigned.
 
 use super::backup_reach::BackupReach;
 use super::vote_timer::VoteTimer;
@@ -85,9 +86,9 @@ impl Handover {
         }
 
         let voters = raft.configuration().voters();
-        if let Some(to) =
-            self.backup_reach.successor(now, raft.id(), voters, |member| raft.has_caught_up(member))
-        {
+        // A member that cannot send entries still catches up as a follower.
+        let is_fit = |member| raft.has_caught_up(member) && !raft.has_resigned(member);
+        if let Some(to) = self.backup_reach.successor(now, raft.id(), voters, is_fit) {
             return Some(to);
         }
 
@@ -105,7 +106,7 @@ impl Handover {
             );
             bug!(HANDOVER_TO_LEARNER, return raft.has_caught_up(member));
             raft.configuration().is_voter(member)
-                && raft.has_caught_up(member)
+                && is_fit(member)
                 && !self.backup_reach.avoids(member, voters)
         };
         preferred.successor(now, raft.id(), can_lead)

@@ -99,7 +99,7 @@ impl Raft {
         assert!(index <= self.log.last_index(), "only entries in the log can be committed");
 
         if let Some(leadership) = &mut self.leadership {
-            leadership.on_committed(self.log.len_bytes_between(self.commit, index));
+            leadership.on_committed(self.now, self.log.len_bytes_between(self.commit, index));
         }
         self.commit = index;
         self.emit_committed(out);

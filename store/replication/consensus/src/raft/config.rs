@@ -68,9 +68,6 @@ pub struct Config {
     /// member runs fast or slow by more than this many parts per million (dissertation §6.4.1).
     /// `None`: do not rely on clocks.
     pub lease_reads: Option<u32>,
-    /// A leader transfers its leadership if its oldest unfinished disk write takes longer than
-    /// this. Large writes may take longer.
-    pub disk_stall_timeout: Duration,
 }
 
 /// Limits the number of groups among which [`Config::one_of`] divides the entries in progress.
@@ -109,8 +106,12 @@ impl Config {
             reads_log_from_disk: false,
             snapshot_retry: Duration::from_secs(2),
             lease_reads: None,
-            disk_stall_timeout: Duration::from_millis(600),
         }
+    }
+
+    /// A write to the disk or a commit is late after this time. Large ones may take longer.
+    pub(super) fn commit_timeout(&self) -> Duration {
+        2 * self.election_timeout_max
     }
 
     /// The time from a heartbeat at `now` to the next one.
@@ -150,9 +151,6 @@ impl Config {
         if self.election_timeout_min < self.heartbeat_interval * 2 {
             return Err(InvalidConfig::ElectionTimeoutTooShort);
         }
-        if self.disk_stall_timeout < self.heartbeat_interval {
-            return Err(InvalidConfig::DiskStallTimeoutTooShort);
-        }
         if self.lease_reads.is_some_and(|ppm| ppm > MAX_DRIFT_PPM) {
             return Err(InvalidConfig::DriftTooLarge);
         }
@@ -187,8 +185,6 @@ pub enum InvalidConfig {
     /// `election_timeout_min` is under two heartbeat intervals, so a single lost heartbeat could
     /// end a leadership.
     ElectionTimeoutTooShort,
-    /// `disk_stall_timeout` is under a heartbeat interval.
-    DiskStallTimeoutTooShort,
     /// `lease_reads` is above [`MAX_DRIFT_PPM`].
     DriftTooLarge,
 }
@@ -203,9 +199,6 @@ impl fmt::Display for InvalidConfig {
             }
             InvalidConfig::ElectionTimeoutTooShort => {
                 write!(f, "`election_timeout_min` is under two heartbeat intervals")
-            }
-            InvalidConfig::DiskStallTimeoutTooShort => {
-                write!(f, "`disk_stall_timeout` is under a heartbeat interval")
             }
             InvalidConfig::DriftTooLarge => write!(f, "`lease_reads` is above {MAX_DRIFT_PPM} ppm"),
         }
@@ -248,10 +241,6 @@ mod tests {
         check(
             |c| c.heartbeat_interval = Duration::from_millis(100),
             Err(InvalidConfig::ElectionTimeoutTooShort),
-        );
-        check(
-            |c| c.disk_stall_timeout = Duration::ZERO,
-            Err(InvalidConfig::DiskStallTimeoutTooShort),
         );
         check(|c| c.lease_reads = Some(MAX_DRIFT_PPM + 1), Err(InvalidConfig::DriftTooLarge));
     }

@@ -19,8 +19,6 @@ quorate_types::coverage_points! {
     STALL_DISCOUNTED, "raft: a stall was taken out of the timeouts";
     QUORUM_LOST, "raft: a leader stepped down because no quorum responded";
     // Disks.
-    SLOW_DISK_HANDED_OVER, "raft: a leader handed over for its slow disk";
-    SLOW_DISK_STEPPED_DOWN, "raft: a leader stepped down for its slow disk";
     SLOW_DISK_KEPT_FROM_ELECTION, "raft: a member did not campaign because of its slow or failed disk";
     FAILED_DISK_STEPPED_DOWN, "raft: a leader stepped down for its failed disk";
     LOG_RESET_AT_START, "raft: a log was reset at start because a snapshot is ahead of it";
@@ -84,6 +82,8 @@ quorate_types::coverage_points! {
     // Transfers.
     TRANSFER_FINISHED, "raft: a leadership transfer succeeded";
     TRANSFER_GIVEN_UP, "raft: a leadership transfer was aborted";
+    RESIGNED, "raft: a leader resigned because its entries were late";
+    RESIGNED_WITHOUT_SUCCESSOR, "raft: a leader that had resigned stepped down without a successor";
     // Damaged disks.
     ENTRY_REPAIRED, "healing: a member replaced a damaged entry by a copy";
     REPAIRED_BY_SNAPSHOT, "healing: a leader began a snapshot for a damaged member";

@@ -69,9 +69,14 @@ impl Election {
         self.deadline = now;
     }
 
+    /// Starts the next election later, unless a leader or a candidate restarts the timer.
+    pub(super) fn delay(&mut self, duration: Duration) {
+        self.deadline = self.deadline + duration;
+    }
+
     /// Takes `duration` out of the silence of the leader.
     pub(super) fn postpone(&mut self, now: Time, duration: Duration) {
-        self.deadline = self.deadline + duration;
+        self.delay(duration);
         self.contact = self.contact.map(|at| now.min(at + duration));
     }
 
@@ -126,10 +131,14 @@ impl Raft {
     }
 
     fn is_promotable(&self) -> bool {
+        self.is_eligible() && !self.disk.is_stalled(self.now, self.config.commit_timeout())
+    }
+
+    /// Whether this member can lead, however slow its disk is.
+    fn is_eligible(&self) -> bool {
         self.may_lead()
             && (!self.is_damaged() || self.must_pass_log_on())
             && !self.disk.has_failed()
-            && !self.disk.is_stalled(self.now, self.config.disk_stall_timeout)
             && !self.is_installing()
     }
 
@@ -213,10 +222,10 @@ impl Raft {
     }
 
     /// Whether the current election still waits for the disk of this member. A new one would wait
-    /// behind it.
+    /// behind it. A slow disk does not end the election, because all disks may be as slow.
     fn is_voting(&self) -> bool {
         bug!(ELECTION_DURING_VOTE, return false);
-        self.leader.is_none() && !self.disk.has_hard_state() && self.is_promotable()
+        self.leader.is_none() && !self.disk.has_hard_state() && self.is_eligible()
     }
 
     /// Whether a tick at this time would start an election.

@@ -12,6 +12,7 @@ use super::message::ForwardId;
 use super::progress::Progress;
 use super::proposal::SeenForwards;
 use super::read::{FastestQuorum, ReadRounds, Waiter};
+use super::resignation::CommitTimer;
 use quorate_types::{LogIndex, NodeId, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,8 +39,9 @@ pub(super) struct Leadership {
     /// election that ignores leases. It is never reset.
     leases_are_invalid: bool,
     transfer: Option<Transfer>,
-    /// Whether the leader has already tried a transfer because of the current disk stall.
-    stall_was_handled: bool,
+    pub(super) timer: CommitTimer,
+    /// Set once this leader has resigned: when it steps down unless a successor has taken over.
+    pub(super) steps_down_at: Option<Time>,
     /// Separate from `progress`, because a repeated message of a former member may still arrive.
     forwards: BTreeMap<NodeId, SeenForwards>,
 }
@@ -55,6 +57,7 @@ struct Transfer {
 impl Leadership {
     /// A leadership without followers, whose first entry will be `no_op`.
     pub(super) fn new(
+        now: Time,
         no_op: LogIndex,
         heartbeat_due: Time,
         uncommitted_bytes: usize,
@@ -71,7 +74,8 @@ impl Leadership {
             fastest: FastestQuorum::default(),
             leases_are_invalid: false,
             transfer: None,
-            stall_was_handled: false,
+            timer: CommitTimer::new(now),
+            steps_down_at: None,
             forwards: BTreeMap::new(),
         }
     }
@@ -79,6 +83,11 @@ impl Leadership {
     /// Whether an entry of this leadership is committed.
     pub(super) fn has_committed(&self, commit: LogIndex) -> bool {
         commit >= self.no_op
+    }
+
+    /// The commit index grows when a quorum has this entry.
+    pub(super) fn next_to_commit(&self, commit: LogIndex) -> LogIndex {
+        commit.next().max(self.no_op)
     }
 
     /// Whether reads can use `commit`, because it is not older than the commit index of earlier
@@ -193,7 +202,8 @@ impl Leadership {
         self.appended_bytes
     }
 
-    pub(super) fn on_committed(&mut self, len_bytes: usize) {
+    pub(super) fn on_committed(&mut self, now: Time, len_bytes: usize) {
+        self.timer.restart(now);
         self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(len_bytes);
     }
 
@@ -223,7 +233,7 @@ impl Leadership {
         let Some(progress) = self.progress.get_mut(&from) else { return false };
         assert!(round <= self.reads.newest(), "{from} confirms a round that was never sent");
         progress.on_contact(now);
-        progress.on_round_confirmed(round, self.reads.began_at(round))
+        progress.on_round_confirmed(now, round, self.reads.began_at(round))
     }
 
     /// Takes the reads of all rounds that a quorum confirmed, each with its index. `None` if no
@@ -315,15 +325,6 @@ impl Leadership {
         self.transfer.as_ref().is_some_and(|transfer| transfer.notified_at.is_some())
     }
 
-    /// Whether to try a transfer because the disk is stalled. Each stall gets one attempt.
-    pub(super) fn take_stall_attempt(&mut self) -> bool {
-        !std::mem::replace(&mut self.stall_was_handled, true)
-    }
-
-    pub(super) fn end_stall(&mut self) {
-        self.stall_was_handled = false;
-    }
-
     pub(super) fn check_invariants(&self, last_index: LogIndex) {
         assert!(self.no_op <= last_index, "the log of a leader contains its first entry");
         self.progress.values().for_each(|progress| progress.check_invariants(last_index));
@@ -343,7 +344,7 @@ mod tests {
     const INTERVAL: Duration = Duration::from_nanos(100);
 
     fn leader_of_two() -> (Leadership, Configuration) {
-        let mut leadership = Leadership::new(NO_OP, Time(100), 0);
+        let mut leadership = Leadership::new(Time(0), NO_OP, Time(100), 0);
         leadership.add_follower(OTHER, NO_OP, Time(0));
         (leadership, Configuration::of_voters(vec![OWN, OTHER]))
     }
@@ -355,7 +356,7 @@ mod tests {
         leadership.on_appended(4);
         assert_eq!(leadership.count_fitting([50].into_iter(), 10), 0);
         assert_eq!(leadership.count_fitting([3, 3, 3].into_iter(), 10), 2);
-        leadership.on_committed(4);
+        leadership.on_committed(Time(0), 4);
         assert_eq!(leadership.uncommitted_bytes(), 0);
     }
 

@@ -208,6 +208,11 @@ pub enum Body {
     Retain { retention: Retention },
     /// Start an election now: the sender transfers its leadership (dissertation §3.10).
     TimeoutNow,
+    /// The sender gives up its leadership, because its entries were late.
+    Resign {
+        /// How many leaders have resigned since the group last worked well, with this one.
+        in_a_row: u64,
+    },
     /// The sender needs the commands of the entries from `first` to `last`, unless these are 0. It
     /// needs a snapshot if it has lost its state machine.
     RepairRequest { first: LogIndex, last: LogIndex, has_lost_state: bool },

@@ -40,6 +40,7 @@ mod proposal;
 mod read;
 mod repair;
 mod replication;
+mod resignation;
 mod retention;
 mod snapshot;
 mod stall;
@@ -70,6 +71,7 @@ use log::Log;
 use proposal::Forwards;
 use quorate_types::{LogIndex, NodeId, Rng, Term, Time, bug};
 use read::ReadQueue;
+use resignation::Resignations;
 use snapshot::IncomingSnapshot;
 
 /// One member of one group.
@@ -99,6 +101,7 @@ pub struct Raft {
     forwards: Forwards,
     incoming: IncomingSnapshot,
     repair: repair::Repair,
+    resignations: Resignations,
 }
 
 impl Raft {
@@ -144,6 +147,7 @@ impl Raft {
             leadership: None,
             incoming: IncomingSnapshot::default(),
             repair: repair::Repair::new(restored.loss, restored.hard_state.term),
+            resignations: Resignations::default(),
             config,
             rng,
             now,
@@ -239,10 +243,7 @@ impl Raft {
                 .min();
         };
 
-        let stall = self.disk.stalls_at(self.config.disk_stall_timeout);
-        // A stall that was already noticed is checked again with each heartbeat.
-        let stall = stall.filter(|at| *at > self.now);
-        [Some(leadership.next_deadline()), stall, self.hedge_deadline(), self.deferral_deadline()]
+        [Some(leadership.next_deadline()), self.hedge_deadline(), self.deferral_deadline()]
             .into_iter()
             .flatten()
             .min()
@@ -266,6 +267,9 @@ impl Raft {
         }
 
         self.disk.on_persisted(self.now, write);
+        if let Some(leadership) = &mut self.leadership {
+            leadership.timer.on_stored(self.now, self.disk.durable());
+        }
 
         // Each of these steps may have waited for this write.
         self.allow_for_slow_votes();
@@ -290,6 +294,8 @@ impl Raft {
                 return self.on_repair_request(from, (first, last), has_lost_state, out);
             }
             Body::RepairResponse { entries } => return self.on_repair_response(entries, out),
+            // The next leader needs it most, and may be in its own term already.
+            Body::Resign { in_a_row } => return self.on_resign(from, term, in_a_row),
             // A voter in an earlier term can also grant a pre-vote. It raises its term only for a
             // real election.
             Body::PreVoteReply { granted: true, gap_before } if term < self.hard_state.term => {
@@ -333,7 +339,10 @@ impl Raft {
         }
 
         match body {
-            Body::PreVote { .. } | Body::RepairRequest { .. } | Body::RepairResponse { .. } => {
+            Body::PreVote { .. }
+            | Body::RepairRequest { .. }
+            | Body::RepairResponse { .. }
+            | Body::Resign { .. } => {
                 unreachable!("handled before the term was checked")
             }
             Body::PreVoteReply { granted, gap_before } => {

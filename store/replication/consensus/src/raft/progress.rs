@@ -66,6 +66,8 @@ pub struct Progress {
     last_contact: Time,
     /// The newest round of heartbeats that this member confirmed.
     confirmed_round: u64,
+    /// When that response arrived. At first, when the leader began to track this member.
+    confirmed_at: Time,
     /// When that round was sent; 0 if there is none.
     confirmed_sent_at: Time,
     /// Only in state `Snapshot`.
@@ -96,6 +98,7 @@ impl Progress {
             denials: 0,
             last_contact: now,
             confirmed_round: 0,
+            confirmed_at: now,
             confirmed_sent_at: Time(0),
             snapshot: None,
             reading: None,
@@ -153,13 +156,24 @@ impl Progress {
 
     /// The member has confirmed a round of heartbeats. Returns whether it is newer than the last
     /// one. `sent_at` is `None` if that is long ago.
-    pub(super) fn on_round_confirmed(&mut self, round: u64, sent_at: Option<Time>) -> bool {
+    pub(super) fn on_round_confirmed(
+        &mut self,
+        now: Time,
+        round: u64,
+        sent_at: Option<Time>,
+    ) -> bool {
         let is_newer = round > self.confirmed_round;
         if is_newer {
             self.confirmed_round = round;
+            self.confirmed_at = now;
             self.confirmed_sent_at = self.confirmed_sent_at.max(sent_at.unwrap_or_default());
         }
         is_newer
+    }
+
+    /// Whether this member has confirmed a round within `timeout`. A keepalive confirms none.
+    pub(super) fn confirms(&self, now: Time, timeout: Duration) -> bool {
+        now < self.confirmed_at + timeout
     }
 
     pub(super) fn confirmed_round(&self) -> u64 {

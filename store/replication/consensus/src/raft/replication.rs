@@ -27,8 +27,8 @@ impl Raft {
     pub(super) fn start_leadership(&mut self, out: &mut Vec<Effect>) {
         let next = self.log.last_index().next();
         let uncommitted_bytes = self.log.len_bytes_between(self.commit, self.log.last_index());
-        let mut leadership =
-            Leadership::new(next, self.now + self.config.heartbeat_interval, uncommitted_bytes);
+        let heartbeat_due = self.now + self.config.heartbeat_interval;
+        let mut leadership = Leadership::new(self.now, next, heartbeat_due, uncommitted_bytes);
         for id in self.log.configuration().members().filter(|id| *id != self.config.id) {
             leadership.add_follower(id, next, self.now);
         }
@@ -60,6 +60,10 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) {
         let leadership = self.leadership.as_mut().expect("only a leader appends without a message");
+        if self.commit == self.log.last_index() {
+            leadership.timer.restart(self.now);
+        }
+
         let term = self.hard_state.term;
         self.disk.stage_entries(self.log.last_index().next());
         for payload in payloads {
@@ -67,6 +71,7 @@ impl Raft {
             leadership.on_appended(entry.len_bytes());
             self.log.append(entry);
         }
+        leadership.timer.on_appended(self.now, self.log.last_index());
 
         // The write to disk starts before the messages are sent, so that both run in parallel.
         self.disk.flush(self.now, self.hard_state, &self.log, out);
@@ -124,6 +129,9 @@ impl Raft {
             }
         }
 
+        if let Some(leadership) = &mut self.leadership {
+            leadership.timer.on_stored(now, matched);
+        }
         self.advance_commit(out);
         self.replicate_to(from, out);
         self.notify_commit(out);
@@ -264,7 +272,7 @@ impl Raft {
     /// Sends heartbeats, checks that a quorum still responds, and repeats lost messages.
     pub(super) fn on_leader_tick(&mut self, out: &mut Vec<Effect>) {
         self.check_transfer(out);
-        self.check_disk_stall(out);
+        self.resign_if_slow(out);
         self.hand_over_if_damaged(out);
 
         if self.deferral_deadline().is_some_and(|due| due <= self.now) {
@@ -336,39 +344,15 @@ impl Raft {
         }
     }
 
-    /// Transfers the leadership if the disk is stalled, because the leader delays all writes.
-    fn check_disk_stall(&mut self, out: &mut Vec<Effect>) {
-        if !self.disk.is_stalled(self.now, self.config.disk_stall_timeout) {
-            if let Some(leadership) = &mut self.leadership {
-                leadership.end_stall();
-            }
-            return;
-        }
-
-        let successor = self.best_successor();
-        let (Some(leadership), Some(successor)) = (&mut self.leadership, successor) else { return };
-        if leadership.is_transferring() {
-            return;
-        }
-        if leadership.take_stall_attempt() {
-            coverage_points::SLOW_DISK_HANDED_OVER.reach();
-            self.on_transfer_leadership(successor, out);
-        } else {
-            // The transfer did not end this leadership. The other members elect a leader by
-            // timeout.
-            coverage_points::SLOW_DISK_STEPPED_DOWN.reach();
-            let term = self.hard_state.term;
-            self.become_follower(term);
-        }
-    }
-
-    /// The other undamaged voter with the longest log.
+    /// The other undamaged voter with the longest log. Among equals, one that has not resigned.
     pub(super) fn best_successor(&self) -> Option<NodeId> {
         let voters = self.progress().filter(|(id, progress)| {
             self.log.configuration().is_voter(*id) && !progress.is_damaged(self.now)
         });
         voters
-            .max_by_key(|(_, progress)| (progress.matched(), progress.last_contact()))
+            .max_by_key(|(id, progress)| {
+                (progress.matched(), !self.has_resigned(*id), progress.last_contact())
+            })
             .map(|(id, _)| id)
     }
 

@@ -32,9 +32,10 @@ impl Raft {
         coverage_points::STALL_DISCOUNTED.reach();
         self.election.postpone(self.now, duration);
         self.disk.postpone(self.now, duration);
-        for (_, progress) in
-            self.leadership.iter_mut().flat_map(|leadership| leadership.followers_mut())
-        {
+
+        let Some(leadership) = &mut self.leadership else { return };
+        leadership.timer.postpone(self.now, duration);
+        for (_, progress) in leadership.followers_mut() {
             progress.on_contact(self.now.min(progress.last_contact() + duration));
         }
     }

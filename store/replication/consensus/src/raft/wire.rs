@@ -58,6 +58,7 @@ layout! {
         19 = Retain { retention },
         20 = RepairRequest { first if is_index, last if is_index, has_lost_state },
         21 = RepairResponse { entries },
+        22 = Resign { in_a_row },
     }
     enum Payload: "entry kind" {
         1 = NoOp,

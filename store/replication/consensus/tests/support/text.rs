@@ -70,6 +70,7 @@ fn body(body: &Body) -> String {
         Body::ReadIndexReply { index: None, .. } => "read index unknown".to_string(),
         Body::RepairRequest { .. } | Body::RepairResponse { .. } => "repair".to_string(),
         Body::Retain { .. } => "retain".to_string(),
+        Body::Resign { in_a_row } => format!("resign, {in_a_row} in a row"),
         Body::TimeoutNow => "timeout now".to_string(),
     }
 }

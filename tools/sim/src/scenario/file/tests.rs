@@ -181,7 +181,6 @@ fn the_defaults_of_a_format_never_change() {
 heartbeat_ms = 50
 election_min_ms = 150
 election_max_ms = 300
-disk_stall_ms = 600
 apply_max_us = 500
 clocks = []
 first_index = 0

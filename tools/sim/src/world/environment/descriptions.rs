@@ -70,6 +70,7 @@ pub fn raft_kind(body: &Body) -> &'static str {
         Body::RepairRequest { .. } => "RepairRequest",
         Body::RepairResponse { .. } => "RepairResponse",
         Body::TimeoutNow => "TimeoutNow",
+        Body::Resign { .. } => "Resign",
     }
 }
 
@@ -143,6 +144,7 @@ pub fn raft_message(body: &Body) -> String {
         Body::RepairRequest { first, last, has_lost_state } => {
             format!(", entries {first} to {last}{}", if *has_lost_state { ", tables" } else { "" })
         }
+        Body::Resign { in_a_row } => format!("{in_a_row} in a row"),
         Body::RepairResponse { .. }
         | Body::ReadIndex { .. }
         | Body::Retain { .. }

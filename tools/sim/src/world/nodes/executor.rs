@@ -432,6 +432,11 @@ impl World {
         self.counts.message_bytes += bytes.len() as u64;
         let bytes = Bytes::from(bytes);
 
+        if message.priority() == quorate_node::Priority::Bulk
+            && self.is_too_large(from, to, bytes.len() as u64)
+        {
+            return self.lose(to, number, "too large");
+        }
         match self.network.fate(link) {
             Fate::Lost(why) => self.lose(to, number, why),
             Fate::Arrives(delays) => {
