@@ -29,7 +29,7 @@ pub struct Config {
     /// The number of threads that serve connections. Each connection stays on one thread.
     pub threads: usize,
     /// These threads call this whenever they are about to sleep.
-    pub before_sleep: fn(),
+    pub before_sleep: crate::BeforeSleep,
     /// They call this with the time whenever a connection has new input or messages, or runs a
     /// command by itself.
     pub while_busy: fn(std::time::Instant),
@@ -54,7 +54,7 @@ impl Default for Config {
             limits: RequestLimits::default(),
             redirects: false,
             threads: quorate_os::cores().div_ceil(2),
-            before_sleep: || (),
+            before_sleep: || None,
             while_busy: |_| (),
             tls: None,
             outage_timeout: Duration::from_secs(5),

@@ -12,6 +12,7 @@
 
 use crate::accounts::Holder;
 use crate::busy_time::now_us;
+use crate::standby::BeforeSleep;
 use crate::threads::Threads;
 use quorate_os::thread_cpu_time;
 use std::cell::Cell;
@@ -35,7 +36,7 @@ thread_local! {
 
 /// Runs `task` here, or on other threads while its user is busy. These call `before_sleep` when
 /// they are idle.
-pub async fn run_fairly(holder: Arc<Holder>, before_sleep: fn(), mut task: ClientTask) {
+pub async fn run_fairly(holder: Arc<Holder>, before_sleep: BeforeSleep, mut task: ClientTask) {
     static BUSY_THREADS: OnceLock<Option<Threads>> = OnceLock::new();
     while poll_fn(|context| poll_until_moved(&holder, &mut task, false, context)).await {
         let Some(threads) = BUSY_THREADS
@@ -113,7 +114,7 @@ mod tests {
                 tokio::task::yield_now().await;
                 sender.send(std::thread::current().id()).unwrap();
             };
-            run_fairly(holder, || (), Box::pin(task)).await;
+            run_fairly(holder, || None, Box::pin(task)).await;
             assert_eq!(ended_on.await.unwrap() != std::thread::current().id(), moves, "{user}");
         }
     }

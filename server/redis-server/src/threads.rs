@@ -2,16 +2,17 @@
 //!
 //! **Problem.** A small request costs less than waking a thread. A pool with work stealing wakes
 //! threads for nearly every request of a client that sends one at a time. **Idea.** Each thread has
-//! its own event loop, and a connection stays on its thread.
+//! its own event loop, and a connection stays in its loop.
 //!
 //! Every request has a timeout. For each timer that is earlier than all others, tokio wakes the
 //! loop with a system call. So each loop has a timer that is always earlier.
 
+use crate::standby::{self, BeforeSleep, Exit};
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::oneshot;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 /// Shorter than any timeout of a request.
 const NEAREST_LIMIT: Duration = Duration::from_secs(1);
@@ -22,8 +23,15 @@ const STACK_LEN_BYTES: usize = 16 << 20;
 /// The event loop of one thread.
 struct Loop {
     handle: Handle,
-    /// The loop ends, with all its tasks, when this is dropped.
-    _end: oneshot::Sender<()>,
+    /// Has at most one work, because the thread takes it before it is idle again.
+    exits: UnboundedSender<Exit>,
+}
+
+/// Ends the loop, with all its tasks.
+impl Drop for Loop {
+    fn drop(&mut self) {
+        let _ = self.exits.send(Exit::End);
+    }
 }
 
 /// Threads that run until this is dropped.
@@ -38,12 +46,17 @@ impl Threads {
     ///
     /// # Errors
     /// If the operating system has no more threads or files.
-    pub fn start(name: &str, count: usize, before_sleep: fn()) -> io::Result<Threads> {
+    pub fn start(name: &str, count: usize, before_sleep: BeforeSleep) -> io::Result<Threads> {
         let loops = (0..count.max(1)).map(|number| {
+            let (exits, next_exits) = unbounded_channel();
+            let own_exits = exits.clone();
+            let on_idle = move || standby::on_idle(before_sleep, &own_exits);
             let runtime =
-                Builder::new_current_thread().enable_all().on_thread_park(before_sleep).build()?;
+                Builder::new_current_thread().enable_all().on_thread_park(on_idle).build()?;
             let handle = runtime.handle().clone();
-            let (end, ended) = oneshot::channel();
+
+            let thread = |name| std::thread::Builder::new().name(name).stack_size(STACK_LEN_BYTES);
+            let standby_thread = thread(format!("standby-{name}"));
             let always_near = async {
                 loop {
                     tokio::time::sleep(NEAREST_LIMIT).await;
@@ -51,14 +64,14 @@ impl Threads {
             };
             let body = move || {
                 runtime.spawn(always_near);
-                let _ = runtime.block_on(ended);
+                standby::run(&runtime, next_exits, standby_thread, before_sleep);
                 // Tasks that end here may still have work for others.
                 drop(runtime);
-                before_sleep();
+                standby::finish(before_sleep);
             };
-            let thread = std::thread::Builder::new().name(format!("{name}-{number}"));
-            thread.stack_size(STACK_LEN_BYTES).spawn(body)?;
-            Ok(Loop { handle, _end: end })
+
+            thread(format!("{name}-{number}")).spawn(body)?;
+            Ok(Loop { handle, exits })
         });
         Ok(Threads { loops: loops.collect::<io::Result<_>>()?, next: AtomicUsize::new(0) })
     }

@@ -88,13 +88,22 @@ pub fn count_request() -> usize {
 /// whenever they are about to sleep.
 ///
 /// After a single request, this thread may also sync the log, because it has nothing else to do.
-/// After several ones, it wakes the log thread.
-pub fn help_before_sleep() {
+/// After several ones, it wakes the log thread. A sync can hang, so this function only returns such
+/// work. The caller must run it before it sleeps: outside of its event loop, or with `false`.
+#[must_use]
+pub fn help_before_sleep() -> Option<fn(may_block_on_disk: bool)> {
     let is_alone = NOTIFIED.with_borrow_mut(|notified| {
         let notified = notified.get_or_insert_default();
         std::mem::take(&mut notified.requests).max(notified.jobs) <= 1
     });
-    run(is_alone);
+    let declined = run_all(false)?;
+    if !is_alone {
+        declined.wake();
+        return None;
+    }
+
+    notify(&declined, 0);
+    Some(run)
 }
 
 /// An event loop calls this between pieces of work, because it may never be about to sleep.
@@ -117,6 +126,13 @@ pub fn run_notified() {
 }
 
 fn run(may_block_on_disk: bool) {
+    if let Some(declined) = run_all(may_block_on_disk) {
+        declined.wake();
+    }
+}
+
+/// Returns the last actor, and does not wake it, if it has left work although there was time.
+fn run_all(may_block_on_disk: bool) -> Option<Arc<dyn Actor>> {
     let mut begun_at = None;
     let mut runs = 0;
     while let Some((actor, is_last)) = next() {
@@ -133,9 +149,18 @@ fn run(may_block_on_disk: bool) {
                     continue;
                 }
             );
+            if has_time && is_idle() {
+                return Some(actor.clone());
+            }
             actor.wake();
         }
     }
+    None
+}
+
+/// Whether no actor waits for this thread.
+fn is_idle() -> bool {
+    NOTIFIED.with_borrow_mut(|notified| notified.get_or_insert_default().actors.is_empty())
 }
 
 /// Runs an actor on its own thread until `run` returns `None`. Otherwise, `run` returns how long

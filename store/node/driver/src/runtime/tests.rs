@@ -33,6 +33,13 @@ impl Actor for RecordingActor {
     }
 }
 
+/// Does what an event loop does before it sleeps.
+fn help() {
+    if let Some(work) = help_before_sleep() {
+        work(true);
+    }
+}
+
 fn assert_noted(actor: &RecordingActor, expect: &[&str]) {
     assert_eq!(std::mem::take(&mut *actor.events.lock().unwrap()), expect);
 }
@@ -40,7 +47,7 @@ fn assert_noted(actor: &RecordingActor, expect: &[&str]) {
 #[test]
 fn a_thread_that_never_sleeps_runs_the_actors() {
     let actor = Arc::<RecordingActor>::default();
-    help_before_sleep();
+    help();
     notify(&(actor.clone() as Arc<dyn Actor>), 1);
     let now = std::time::Instant::now();
     help_if_overdue(now);
@@ -57,14 +64,14 @@ fn work_runs_inline_or_wakes_the_thread_of_its_actor() {
     notify(&actor, 1);
     assert_noted(&first, &["is woken"]);
     // From now on, this thread runs actors.
-    help_before_sleep();
+    help();
     notify(&actor, 1);
     assert_noted(&first, &[]);
-    help_before_sleep();
-    assert_noted(&first, &["runs"]);
-    assert_noted(&last, &["runs"]);
+    help();
+    assert_noted(&first, &["runs without the log"]);
+    assert_noted(&last, &["runs without the log"]);
     (0..2).for_each(|_| notify(&actor, 1));
-    help_before_sleep();
+    help();
     assert_noted(&first, &["runs without the log"]);
     assert_noted(&last, &["runs without the log"]);
     notify(&actor, 1);
@@ -81,6 +88,24 @@ fn an_actor_that_needs_its_own_thread_wakes_it() {
     notify(&(busy.clone() as Arc<dyn Actor>), 1);
     run_notified();
     assert_noted(&busy, &["runs without the log", "is woken"]);
+}
+
+#[test]
+fn only_a_lone_request_uses_the_disk_and_only_outside_of_the_event_loop() {
+    let log = Arc::new(RecordingActor { is_busy: true, ..RecordingActor::default() });
+    let actor: Arc<dyn Actor> = log.clone();
+    help();
+    for (may_block, run) in [(true, "runs"), (false, "runs without the log")] {
+        notify(&actor, 1);
+        let work = help_before_sleep().expect("the actor has work left");
+        assert_noted(&log, &["runs without the log"]);
+        work(may_block);
+        assert_noted(&log, &[run, "is woken"]);
+    }
+
+    notify(&actor, 2);
+    assert!(help_before_sleep().is_none());
+    assert_noted(&log, &["runs without the log", "is woken"]);
 }
 
 struct Idle;

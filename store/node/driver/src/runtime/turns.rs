@@ -91,13 +91,13 @@ mod tests {
     #[test]
     fn only_the_keyspace_that_has_used_its_turn_waits() {
         let now = Instant::now();
-        help_before_sleep();
+        assert!(help_before_sleep().is_none());
         assert!(!must_wait(GroupId(256), now));
         super::note_steps(super::STEPS_MIN);
         assert!(!must_wait(GroupId(256), now));
         assert!(must_wait(GroupId(256), now + TURN));
         assert!(!must_wait(GroupId(512), now + TURN));
-        help_before_sleep();
+        assert!(help_before_sleep().is_none());
         assert!(!must_wait(GroupId(256), now + TURN));
     }
 }

@@ -41,6 +41,13 @@ impl Log {
     }
 }
 
+/// Does what an event loop does before it sleeps.
+fn help_before_sleep() {
+    if let Some(work) = actors::help_before_sleep() {
+        work(true);
+    }
+}
+
 impl Actor for Log {
     fn try_run(&self, may_block_on_disk: bool) -> bool {
         if !may_block_on_disk {
@@ -183,11 +190,11 @@ pub fn jobs_cross_three_actors() {
             let runs_actors = thread_rng().gen_bool(0.8);
             for number in numbers {
                 if runs_actors {
-                    actors::help_before_sleep();
+                    help_before_sleep();
                 }
                 inbox.request(Event::OffloadEnded(number)).expect("the queue has room");
             }
-            actors::help_before_sleep();
+            help_before_sleep();
         }));
     }
 
