@@ -596,7 +596,7 @@ pub struct Restorable {
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplicaDamage {
-    /// The last batch of the log is invalid. Usually, a power failure has interrupted it.
+    /// The last batch of the log is damaged, and may have been acknowledged.
     LastBatch,
     /// A file of the keyspace is damaged. The replica still serves what it can read, or has in
     /// memory.

@@ -7,11 +7,12 @@ use quorate_sim::{Scenario, run};
 use quorate_types::Bug;
 
 #[cfg(feature = "injected-bugs")]
-pub const BUGS: [Bug; 7] = [
+pub const BUGS: [Bug; 8] = [
     bugs::SHORTENED_LOG_VOTES,
     bugs::DAMAGED_NEVER_LEADS,
     bugs::LOST_VOTES_REUSED,
     bugs::DOUBTFUL_BATCH_DROPPED,
+    bugs::DAMAGED_BATCH_TAKEN_FOR_TORN,
     bugs::DAMAGED_REPLICA_SERVES,
     bugs::SECOND_PROCESS_ACCEPTED,
     bugs::OLDER_DISK_ACCEPTED,

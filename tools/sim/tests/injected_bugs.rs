@@ -416,7 +416,8 @@ const TOO_RARE: [Bug; 15] = [
 ];
 /// No seed is known that finds these, so their scenarios were written by hand. `tests/found.rs`
 /// replays them, too.
-const STAGED: [Bug; 5] = [
+const STAGED: [Bug; 6] = [
+    bugs::TORN_BATCH_AWAITED,
     bugs::CONFIRMATION_HIDES_TERM,
     bugs::OWN_TRANSACTION_MISSED,
     bugs::EARLIER_OUTCOME_ASSUMED,

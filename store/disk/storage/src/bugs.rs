@@ -9,4 +9,5 @@ quorate_types::bugs! {
     // Damaged disks.
     LOST_VOTES_REUSED, "lost-votes-reused", "A node whose log has lost batches stays in a term in which it may have voted.";
     DOUBTFUL_BATCH_DROPPED, "doubtful-batch-dropped", "A node takes a damaged last batch for an interrupted write, without asking its peers.";
+    DAMAGED_BATCH_TAKEN_FOR_TORN, "damaged-batch-taken-for-torn", "A last batch with a damaged sector counts as torn, so no election waits for its other copy.";
 }

@@ -117,7 +117,7 @@ impl ShardStatus {
 /// What a disk has lost of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Damage {
-    /// Perhaps the last batch of the log, which a power failure can also have interrupted.
+    /// The last batch of the log, which is damaged and may have been acknowledged.
     LastBatch,
     /// Acknowledged entries of the log, or writes of a keyspace without a leader.
     Entries,

@@ -1,7 +1,7 @@
 //! What an operator can declare about the data directory of a stopped node.
 
 use crate::error::OpenError;
-use quorate_consensus::raft::Loss;
+use quorate_consensus::raft::{Loss, LossKind};
 use quorate_storage::wal::{LogFiles, UNKNOWN_GROUPS};
 use quorate_storage::{DataDir, Disk, History, Identity, Recovered, Wal, WalError, WalOptions};
 use quorate_types::{ClusterId, RowHash, StateHash};
@@ -68,7 +68,7 @@ pub fn fork(
 /// Copies of several disks are from different moments. So the next election of each group needs the
 /// votes of all copies, and the newest one wins.
 pub(crate) fn doubt_all(wal: &mut Wal, recovered: &mut Recovered) -> Result<(), WalError> {
-    let loss = Loss::of_terms(wal.term_max(), false);
+    let loss = Loss::of_terms(wal.term_max(), LossKind::Doubtful);
     recovered.groups.entry(UNKNOWN_GROUPS).or_default();
     for (id, group) in &mut recovered.groups {
         group.lose(loss);

@@ -8,7 +8,7 @@ use crate::opened::{OpenedGroup, OpenedReplica};
 use crate::opener::{Opener, Shards};
 use crate::plan::Plan;
 use crate::{runs, skipped};
-use quorate_consensus::raft::Raft;
+use quorate_consensus::raft::{LossKind, Raft};
 use quorate_node::Machine;
 use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Declarations};
 use quorate_storage::wal::{LogFiles, UNKNOWN_GROUPS};
@@ -16,7 +16,7 @@ use quorate_storage::{
     DataDir, DataDirError, Disk, DiskError, Gaps, History, Identity, Recovered, Wal, WalOptions,
 };
 use quorate_table::{Engine, MemoryEngine, TableError};
-use quorate_types::{Lock, Time, bug, reach};
+use quorate_types::{Lock, LogIndex, Time, bug, reach};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -74,9 +74,7 @@ pub fn open(
     }
     let options = WalOptions { cluster, node, segment_bytes: plan.segment_bytes };
     let (mut wal, mut recovered) = Wal::open(disk.clone(), &data_dir.log_dir(), options)?;
-    if let Some(place) = &recovered.doubtful {
-        tracing::warn!(%place, "dropped the last batch of the log: a power failure has interrupted it, or the disk has damaged it. If it was acknowledged, only other members have its writes");
-    }
+    report_dropped_batch(&recovered);
 
     // Each run writes this record once the log of the default keyspace is durable. If that is
     // missing now, it was lost.
@@ -110,6 +108,30 @@ pub fn open(
     let bootstrap = Bootstrap::durable(disk.clone(), data_dir);
     let dir = (disk.clone(), path.to_path_buf());
     open_keyspaces(opener, Log::durable(wal), bootstrap, Some(dir), now, seed)
+}
+
+fn report_dropped_batch(recovered: &Recovered) {
+    if let Some(place) = &recovered.doubtful {
+        tracing::warn!(%place, "dropped the last batch of the log: it is damaged. If it was acknowledged, only other members have its writes");
+    }
+    let Some(place) = &recovered.torn else { return };
+
+    // Without the outline of the batch, a loss has no last index.
+    let is_unknown = recovered.groups.contains_key(&UNKNOWN_GROUPS);
+    let dropped = recovered.groups.iter().filter(|(_, group)| {
+        let loss = group.loss;
+        loss.kind == LossKind::Torn
+            && loss.concerns(group.last())
+            && loss.upto.1 < LogIndex(u64::MAX)
+    });
+    let dropped: Vec<String> =
+        dropped.map(|(id, group)| format!("group {} up to {}", id.0, group.loss.upto.1)).collect();
+    let entries = match dropped.as_slice() {
+        _ if is_unknown => "unknown".to_owned(),
+        [] => "none".to_owned(),
+        _ => dropped.join(", "),
+    };
+    tracing::warn!(%place, entries, "dropped the last batch of the log: a power failure has torn it before this node could acknowledge it");
 }
 
 /// Refuses a directory without a log or its extent, before [`Wal::open`] would create them. A new
@@ -233,7 +255,7 @@ fn check_sole_copy(raft: &Raft) -> Result<(), OpenError> {
         Ok(())
     } else if raft.has_lost_state() {
         Err(OpenError::NoCopy { lost: "the tables", advice: "Restore a backup" })
-    } else if raft.is_damaged() || raft.loss().is_some_and(|loss| loss.is_certain) {
+    } else if raft.is_damaged() || raft.loss().is_some_and(|loss| loss.is_certain()) {
         let advice = "Restore a backup, or start once with --accept-lost-writes to continue from before the damage";
         Err(OpenError::NoCopy { lost: "log entries", advice })
     } else {

@@ -6,7 +6,8 @@ use crate::opened::{OpenedGroup, OpenedReplica};
 use crate::plan::Plan;
 use crate::shard_tables;
 use quorate_consensus::raft::{
-    CompactedTerms, Configuration, HardState, LogWrite, Loss, Payload, Raft, Restored, SnapshotMeta,
+    CompactedTerms, Configuration, HardState, LogWrite, Loss, LossKind, Payload, Raft, Restored,
+    SnapshotMeta,
 };
 use quorate_kv::Kv;
 use quorate_kv::watch::WatchHub;
@@ -214,10 +215,11 @@ impl Opener {
         }
 
         // Other replicas send the updates of a doubtful last batch, if they were acknowledged.
-        let has_lost = is_cut || loss.is_certain && loss.upto.1 > stored.max(last);
+        let has_lost = is_cut || loss.is_certain() && loss.upto.1 > stored.max(last);
         let is_damaged = has_lost && !self.plan.allows_data_loss;
-        write.loss = Some(if is_damaged { Loss::of_terms(Term(1), true) } else { Loss::default() })
-            .filter(|new| *new != loss);
+        let recorded =
+            if is_damaged { Loss::of_terms(Term(1), LossKind::Certain) } else { Loss::default() };
+        write.loss = (recorded != loss).then_some(recorded);
         tracing::debug!(keyspace = keyspace.name, group = id.0, entries = entries.len(), "opened");
 
         let mut protocol = keyspace.protocol(&self.plan.leaderless);

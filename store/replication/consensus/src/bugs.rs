@@ -57,5 +57,6 @@ quorate_types::bugs! {
     LEADER_REMOVES_ITSELF, "leader-removes-itself", "A leader leaves a moving shard without a handover, so its clients get unknown outcomes.";
     // Damaged disks.
     SHORTENED_LOG_VOTES, "shortened-log-votes", "A member whose disk has lost the end of its log votes as if it had never had it.";
+    TORN_BATCH_AWAITED, "torn-batch-awaited", "After a power failure has torn a batch, an election waits for members that stay away.";
     DAMAGED_NEVER_LEADS, "damaged-never-leads", "Damaged members never pass their longer log on to the member that could repair them.";
 }

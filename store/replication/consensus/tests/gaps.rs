@@ -1,8 +1,8 @@
 //! Members that may have lost acknowledged entries. This happens if a member acknowledges entries
-//! from memory and then crashes.
+//! from memory and then crashes, or if recovery drops the last batch of its log.
 
 use crate::support::{Cluster, id};
-use quorate_consensus::raft::Role;
+use quorate_consensus::raft::{LossKind, Role};
 use quorate_types::{LogIndex, Term};
 
 /// Three members. 1 is the leader, and 3 has not received its last entry, "a".
@@ -103,4 +103,76 @@ fn members_that_all_have_gaps_elect_the_one_with_the_longest_log() {
     cluster.elect(id(1));
     assert_eq!(cluster.commands(id(1)), ["a"]);
     assert!(cluster.raft(id(1)).term() > Term(2));
+}
+
+/// Lets only `candidate` time out, and returns how often it had to until it led.
+fn timeouts_until_elected(cluster: &mut Cluster, candidate: u64) -> Option<u32> {
+    (1..=20).find(|_| {
+        cluster.wait(4 * cluster.raft(id(candidate)).config().election_timeout_max);
+        cluster.tick(id(candidate));
+        cluster.deliver();
+        cluster.raft(id(candidate)).role() == Role::Leader
+    })
+}
+
+/// 2 has dropped the entry "a", which only 1 has now. 1 is down.
+fn cluster_with_a_dropped_batch(kind: LossKind) -> Cluster {
+    let (mut cluster, _) = cluster_with_a_write_on_two();
+    cluster.crash(id(1));
+    cluster.drop_last_batch(id(2), kind);
+    cluster.blocked.clear();
+    cluster.network.clear();
+    cluster
+}
+
+#[test]
+fn a_majority_continues_after_a_torn_batch_once_it_has_asked_the_others() {
+    let mut cluster = cluster_with_a_dropped_batch(LossKind::Torn);
+    assert!(!cluster.raft(id(2)).has_gap());
+    assert_eq!(timeouts_until_elected(&mut cluster, 2), Some(2));
+}
+
+#[test]
+fn a_damaged_last_batch_waits_for_the_other_copy() {
+    let mut cluster = cluster_with_a_dropped_batch(LossKind::Doubtful);
+    assert_eq!(timeouts_until_elected(&mut cluster, 2), None);
+    assert_eq!(timeouts_until_elected(&mut cluster, 3), None);
+}
+
+/// Five voters. The entry "a" is committed on 1, 2 and 5, but 2 has dropped it as torn. 5 is down.
+fn cluster_with_one_copy_left() -> Cluster {
+    let mut cluster = Cluster::of_voters(5);
+    cluster.elect(id(1));
+    cluster.isolate(id(3));
+    cluster.isolate(id(4));
+    cluster.propose(id(1), "a");
+    cluster.deliver();
+
+    for member in [1, 5] {
+        cluster.crash(id(member));
+    }
+    cluster.restart(id(1));
+    cluster.drop_last_batch(id(2), LossKind::Torn);
+    cluster.blocked.clear();
+    cluster.network.clear();
+    cluster
+}
+
+#[test]
+fn a_member_that_responds_gets_time_to_win_with_the_entries_of_a_torn_batch() {
+    let mut cluster = cluster_with_one_copy_left();
+    for _ in 0..4 {
+        cluster.wait(cluster.raft(id(2)).config().election_timeout_max);
+        cluster.tick(id(2));
+        cluster.deliver();
+        assert_eq!(cluster.leader(), None, "1 has refused");
+    }
+
+    assert!(timeouts_until_elected(&mut cluster, 1).is_some());
+    assert_eq!(cluster.commands(id(1)), ["a"]);
+}
+
+#[test]
+fn a_member_that_refuses_but_never_campaigns_only_delays_the_election() {
+    assert_eq!(timeouts_until_elected(&mut cluster_with_one_copy_left(), 2), Some(9));
 }

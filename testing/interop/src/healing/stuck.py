@@ -13,7 +13,9 @@ quorate, only = sys.argv[1:]
 
 
 def find_value(cluster, node, pattern, value):
-    places = [(path, path.read_bytes().find(value[100:132])) for path in cluster.files(node, pattern)]
+    # In the log, the checksum of a sector can interrupt one of these parts.
+    parts = value[100:132], value[132:164]
+    places = [(path, max(map(path.read_bytes().find, parts))) for path in cluster.files(node, pattern)]
     return [place for place in places if place[1] >= 0]
 
 

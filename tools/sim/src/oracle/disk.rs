@@ -19,7 +19,9 @@
 use super::broken::{Check, broken};
 use super::terms::Terms;
 use crate::violation::Invariant;
-use quorate_consensus::raft::{Body, Configuration, HardState, LogWrite, Message, Raft, Role};
+use quorate_consensus::raft::{
+    Body, Configuration, HardState, LogWrite, LossKind, Message, Raft, Role,
+};
 use quorate_types::{LogIndex, NodeId, Term, reach};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -360,13 +362,15 @@ impl Disk {
             return Ok(());
         }
 
+        // Elections pass over a torn batch, so no fault may make a synced one look torn.
+        let gap = raft.loss().filter(|loss| self.harmed && loss.kind != LossKind::Torn);
         let certain_below = self.truncations.iter().min().copied().unwrap_or(LogIndex(u64::MAX));
         let synced = self.terms.iter().take_while(|(index, _)| *index < certain_below);
         for (index, term) in synced.filter(|(index, _)| *index > start) {
             match raft.term_at(index) {
                 Some(found) if found == term => {}
                 // The votes of the node say that it may have had this entry.
-                _ if self.harmed && raft.loss().is_some_and(|loss| (term, index) <= loss.upto) => {}
+                _ if gap.is_some_and(|loss| (term, index) <= loss.upto) => {}
                 Some(found) => {
                     return Err(format!(
                         "with an entry of term {found} at {index}, but had synced one of term {term}"

@@ -102,7 +102,7 @@ impl Invariants {
         let is_member = raft.is_none_or(|raft| {
             !raft.configuration().voters().is_empty()
                 && !raft.has_lost_state()
-                && !raft.loss().is_some_and(|loss| loss.is_certain)
+                && !raft.loss().is_some_and(|loss| loss.is_certain())
         });
         self.machines.on_started(node, stored, is_member)?;
         self.machines.check_view(format_args!("Node {node} starts"), view)

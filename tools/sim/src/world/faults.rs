@@ -353,8 +353,6 @@ impl World {
         });
         // A node with an empty disk is not in the core, but its machine is.
         let core = if self.env.scenario.settings.healing { self.hosts.ids() } else { core };
-        let lacks_hosts =
-            core.len() < self.hosts.len() || !self.env.scenario.settings.lost_nodes.is_empty();
         let numbers: Vec<u64> = core.iter().map(|id| id.0).collect();
         let all: Vec<u64> = self.hosts.ids().iter().map(|id| id.0).collect();
         self.faults.await_change.clear();
@@ -364,9 +362,6 @@ impl World {
             self.mount(id);
         }
         for id in core {
-            if lacks_hosts {
-                self.accept_torn_batch(id);
-            }
             self.heal_host(id);
         }
         let outside: Vec<NodeId> =
@@ -376,24 +371,6 @@ impl World {
             self.requests.abort_at(id, &mut self.env);
             let now = self.env.now();
             self.env.checks.on_crashed(now, id);
-        }
-    }
-
-    /// Only a host that never returns may know whether the last batch of `id` was acknowledged. The
-    /// operator says no.
-    fn accept_torn_batch(&mut self, id: NodeId) {
-        if self.hosts[&id].disk.is_harmed()
-            || self.env.checks.catalog().in_memory().next().is_some()
-        {
-            return;
-        }
-        self.host(id).accepts_loss = true;
-        if self
-            .hosts
-            .running(id)
-            .is_some_and(|running| running.workers.groups().any(|group| group.damage().is_some()))
-        {
-            self.crash(id, false);
         }
     }
 

@@ -197,7 +197,7 @@ impl World {
             let Ok((_, groups)) = host.open_log(&files.copy(), &self.env.scenario.settings) else {
                 return false;
             };
-            if groups.get(&UNKNOWN_GROUPS).is_some_and(|log| log.loss.is_certain) {
+            if groups.get(&UNKNOWN_GROUPS).is_some_and(|log| log.loss.is_certain()) {
                 return false;
             }
             let is_voter = |group: GroupId| {
@@ -545,7 +545,7 @@ fn can_be_rebuilt(logs: &[(bool, RecoveredGroup)]) -> bool {
         .map(|(_, log)| log.snapshot.index)
         .max();
     let has_lost_end =
-        logs.iter().any(|(_, log)| log.loss.is_certain && log.loss.concerns(log.last()));
+        logs.iter().any(|(_, log)| log.loss.is_certain() && log.loss.concerns(log.last()));
     !has_lost_end
         && base.is_some_and(|base| {
             entries()

@@ -1,6 +1,7 @@
 //! Tests the checks of disks.
 
 use super::*;
+use quorate_consensus::raft::LossKind;
 
 #[test]
 fn synced_data_must_survive_a_restart() {
@@ -89,7 +90,13 @@ fn a_destroyed_entry_counts_only_while_its_node_knows_of_the_loss() {
                 start(
                     oracle,
                     TWO,
-                    &node_with_loss(TWO, 3, &[], (1, 0), Loss::of_terms(Term(*term), true)),
+                    &node_with_loss(
+                        TWO,
+                        3,
+                        &[],
+                        (1, 0),
+                        Loss::of_terms(Term(*term), LossKind::Certain),
+                    ),
                 );
             }
             let response = write_and_apply(oracle);

@@ -2,7 +2,8 @@
 //!
 //! Numbers in headers are little-endian; the records of a batch use the encoding of Raft messages
 //! (`raft::wire`). Headers and batches are aligned to 4096 bytes, so that writing a batch never
-//! changes a disk block with an acknowledged one.
+//! changes a disk block with an acknowledged one. The offsets within a batch leave out the checksum
+//! at the end of each of its [`sectors`].
 //!
 //! ```text
 //! segment file   block 0   header
@@ -48,7 +49,7 @@
 //! the one before it, so a batch that the disk never wrote is noticed even if something valid is in
 //! its place.
 
-use super::WalOptions;
+use super::{WalOptions, sectors};
 use quorate_consensus::raft::{Entry, HardState, LogWrite, Loss, Payload, SnapshotMeta};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::{Bytes, ClusterId, GroupId, LogIndex, NodeId, Term};
@@ -82,9 +83,16 @@ const LOSS: u8 = 8;
 const LAST: u8 = 9;
 const SUMMARY: u8 = 10;
 
-/// `len_bytes` rounded up to whole blocks.
+/// The length of the blocks that hold a batch of `len_bytes`.
 pub(super) fn padded(len_bytes: usize) -> u64 {
-    (len_bytes as u64).next_multiple_of(BLOCK_BYTES)
+    (sectors::stored_len(len_bytes) as u64).next_multiple_of(BLOCK_BYTES)
+}
+
+/// Turns a batch into the blocks for `offset` of a file.
+pub(super) fn into_blocks(batch: &mut Vec<u8>, offset: u64) {
+    let len_bytes = padded(batch.len()) as usize;
+    sectors::encode(batch, offset);
+    batch.resize(len_bytes, 0);
 }
 
 fn number_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
@@ -232,7 +240,7 @@ impl Batch {
         self.bytes.splice(0..0, head.concat());
         let crc = batch_crc(segment, offset, &self.bytes[8..]);
         self.bytes[4..8].copy_from_slice(&crc.to_le_bytes());
-        self.bytes.resize(padded(self.bytes.len()) as usize, 0);
+        into_blocks(&mut self.bytes, offset);
         (&self.bytes, crc)
     }
 

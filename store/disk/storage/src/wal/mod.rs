@@ -27,6 +27,7 @@ mod reader;
 pub mod recovery;
 mod replay;
 mod scan;
+mod sectors;
 mod segment;
 mod usage;
 

@@ -1,7 +1,7 @@
 //! Opens a log, and writes it again if it is damaged.
 
 use super::extent::{Extent, Progress};
-use super::format::{BLOCK_BYTES, Batch, BatchId, SegmentHeader};
+use super::format::{self, BLOCK_BYTES, Batch, BatchId, SegmentHeader};
 use super::group::GroupLog;
 use super::recovery::{self, Recovered, Replayed};
 use super::replay::RecoveredGroup;
@@ -97,7 +97,7 @@ impl Wal {
         // If a sync failed before the restart, the last batch may be only in the page cache, marked
         // as clean: writing it again makes the kernel write it.
         let mut blocks = last.bytes.to_vec();
-        blocks.resize((last.end() - last.offset) as usize, 0);
+        format::into_blocks(&mut blocks, last.offset);
         active.file.write_at(last.offset, &blocks)?;
         segment::sync(active.file.as_ref())?;
         disk.sync_dir(dir)?;
@@ -134,14 +134,19 @@ impl Wal {
             stopped: None,
         };
 
-        // The next batch overwrites the doubtful one, so it must record what that one may have
+        // The next batch replaces the dropped one, so it must record what that one may have
         // promised.
-        if recovered.doubtful.is_some() {
+        if recovered.torn.is_some() || recovered.doubtful.is_some() {
             for (id, group) in &recovered.groups {
                 wal.append(*id, &group.promises())?;
             }
-            wal.sync()?;
         }
+        if recovered.doubtful.is_some() {
+            // If it overwrote the damage, a power failure could leave only a torn batch there.
+            wal.note_extent()?;
+            wal.roll()?;
+        }
+        wal.sync()?;
 
         // A new log allocates its space now, so that the first syncs need not wait for that.
         while is_new && wal.fill_ahead()? {}

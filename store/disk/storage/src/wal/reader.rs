@@ -8,7 +8,7 @@
 //! segment can be deleted or reused during a read.
 
 use super::format::{self, BLOCK_BYTES, Record};
-use super::{Wal, WalError, scan, segment};
+use super::{Wal, WalError, scan, sectors, segment};
 use crate::disk::{Disk, DiskError};
 use quorate_consensus::raft::{Entry, Payload, Retention};
 use quorate_types::codec::Reader;
@@ -106,7 +106,9 @@ impl Wal {
 /// A record with entries.
 struct Indexed {
     first: LogIndex,
+    /// The offset of its first sector, and where it starts in the content of that.
     offset: u64,
+    start: u16,
     len_bytes: usize,
     checksum: u32,
 }
@@ -132,12 +134,12 @@ impl Index {
                     let first = entries[0].index;
                     let records = self.groups.entry(group).or_default();
                     records.truncate(records.partition_point(|earlier| earlier.first < first));
-                    let offset = offset + position.start as u64;
-                    let len_bytes = position.len();
+                    let (sector, start) = sectors::locate(position.start);
                     records.push(Indexed {
                         first,
-                        offset,
-                        len_bytes,
+                        offset: offset + sector as u64,
+                        start: start as u16,
+                        len_bytes: position.len(),
                         checksum: crc32c::crc32c(&batch[position]),
                     });
                 }
@@ -268,11 +270,15 @@ impl WalReader {
         for (at, record) in
             records.iter().enumerate().skip(start).take_while(|(_, record)| record.first <= last)
         {
-            let mut bytes = vec![0; record.len_bytes];
-            file.read_at(record.offset, &mut bytes)?;
+            let skipped = usize::from(record.start);
+            let end = skipped + record.len_bytes;
+            let mut stored = vec![0; sectors::stored_len(end)];
+            file.read_at(record.offset, &mut stored)?;
+            let bytes = Bytes::from(sectors::decode(&stored, end)).slice(skipped..);
+
             let is_intact = crc32c::crc32c(&bytes) == record.checksum;
             let (true, Ok((_, Record::Entries(entries)))) =
-                (is_intact, format::record(&mut Reader::new(bytes.into())))
+                (is_intact, format::record(&mut Reader::new(bytes)))
             else {
                 return Err(WalError::Corrupt {
                     file: path,

@@ -8,14 +8,15 @@
 //! | one acknowledged batch | its commands, because the next batch has its outline | damaged entries |
 //! | several, before the last segment | entries, because each segment begins with a summary | a [`Loss`] up to its last entry |
 //! | several in the last segment, or the end of the log | anything | a [`Loss`] up to the bound for terms |
-//! | the last batch, without such a proof | nothing, if a power failure has interrupted it | a [`Loss`] that is not certain |
+//! | the last batch, without such a proof | nothing, if a power failure has interrupted it | a [doubtful](LossKind::Doubtful) [`Loss`] |
+//! | the same, but only whole [`sectors`] are missing | nothing, unless the disk has lost synced sectors | a [torn](LossKind::Torn) [`Loss`] |
 //!
 //! Sectors of an interrupted batch may have reached the disk in any order. Its bytes need not be
 //! erased: the next batch has the same number and place and overwrites its start, and no part of
 //! the rest can look like a batch.
 //!
 //! Source: Alagappan et al.: "Protocol-Aware Recovery for Consensus-Based Storage" (2018), §3.3;
-//! ADR 52.
+//! ADR 52, ADR 72.
 
 use super::error::WalError;
 use super::extent::Extent;
@@ -23,9 +24,9 @@ use super::format::{self, BATCH_HEADER_BYTES, BLOCK_BYTES, BatchClaim, BatchId, 
 use super::replay::{Logs, RecoveredGroup, UNKNOWN_GROUPS};
 use super::scan::{SegmentReader, Window};
 use super::usage::Usage;
-use super::{WalOptions, coverage_points, segment};
+use super::{WalOptions, coverage_points, sectors, segment};
 use crate::disk::Disk;
-use quorate_consensus::raft::{CompactedTerms, Loss};
+use quorate_consensus::raft::{CompactedTerms, Loss, LossKind};
 use quorate_types::{Bytes, GroupId, Term, bug};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -37,8 +38,10 @@ pub struct Recovered {
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
     /// By group, the terms up to its snapshot, as far as the segments show them.
     pub compacted_terms: BTreeMap<GroupId, CompactedTerms>,
-    /// The last batch, if it was dropped: a crash has interrupted it, or the disk has damaged it
-    /// since.
+    /// The last batch, if it was dropped because a power failure has interrupted it.
+    pub torn: Option<Damage>,
+    /// The last batch, if it was dropped because it is damaged. Nothing shows whether it was
+    /// acknowledged.
     pub doubtful: Option<Damage>,
     /// The first damage to acknowledged data. The log was written again, and its old files were set
     /// aside.
@@ -95,6 +98,8 @@ struct Replay<'a> {
     logs: Logs,
     last: Option<LastBatch>,
     tail: Tail,
+    /// Whether the batch in `tail` only lacks whole sectors.
+    is_torn: bool,
     /// Whether the last valid batch is a mark that may stand in the place of a lost write. The
     /// header of the next batch can rule that out, even if the rest of it is damaged.
     may_hide_batch: bool,
@@ -128,8 +133,15 @@ pub(super) fn replay(
     }
 
     let logs = Logs::starting_at(sequences.first().copied().unwrap_or_default());
-    let mut replay =
-        Replay { dir, logs, last: None, tail: Tail::Nothing, may_hide_batch: false, damage: None };
+    let mut replay = Replay {
+        dir,
+        logs,
+        last: None,
+        tail: Tail::Nothing,
+        is_torn: false,
+        may_hide_batch: false,
+        damage: None,
+    };
     for (at, (reader, first_batch)) in segments.iter().enumerate() {
         if at > 0 && sequences[at - 1] + 1 == reader.sequence {
             replay.logs.usage.on_new_segment(reader.sequence);
@@ -197,6 +209,7 @@ impl Replay<'_> {
                     Tail::Outlined(_) if self.may_hide_batch => Tail::Unknown,
                     tail => tail,
                 };
+                self.is_torn = !self.may_hide_batch && is_torn(&mut window, offset, last.next)?;
             }
             offset += BLOCK_BYTES;
         }
@@ -301,8 +314,15 @@ impl Replay<'_> {
             .map(|(id, log)| (*id, std::mem::take(&mut log.compacted_terms)));
         let compacted_terms = terms.collect();
         let mut groups = self.logs.finish(term_max);
-        let doubtful = doubt(&mut groups, self.tail, term_max).then_some(place);
-        let recovered = Recovered { groups, compacted_terms, doubtful, damage: self.damage };
+
+        // A disk that has damaged other batches may have lost sectors of this one, too.
+        let mut is_torn = self.is_torn && self.damage.is_none();
+        bug!(DAMAGED_BATCH_TAKEN_FOR_TORN, is_torn = true);
+        let kind = if is_torn { LossKind::Torn } else { LossKind::Doubtful };
+        let dropped = drop_tail(&mut groups, self.tail, kind, term_max).then_some(place);
+        let (torn, doubtful) = if is_torn { (dropped, None) } else { (None, dropped) };
+
+        let recovered = Recovered { groups, compacted_terms, torn, doubtful, damage: self.damage };
         Ok(Replayed { recovered, usage: self.logs.usage, last_batch: self.last })
     }
 }
@@ -319,14 +339,31 @@ fn tail(
         return Ok(if window.unreadable.contains(&offset) { Tail::Unknown } else { Tail::Nothing });
     }
     let [own, _] = format::outlines(header);
-    let outline = format::own_outline(window.bytes(offset, own.end)?, sequence, offset);
+    let outline = format::own_outline(&window.content(offset, own.end)?, sequence, offset);
     Ok(outline
         .and_then(|outline| format::records_from(&outline, 0).ok())
         .map_or(Tail::Unknown, Tail::Outlined))
 }
 
+/// Whether the invalid batch `id` at `offset` only lacks whole sectors, or the end of the file.
+fn is_torn(window: &mut Window<'_>, offset: u64, id: BatchId) -> Result<bool, WalError> {
+    let claim = format::claim(window.bytes(offset, BATCH_HEADER_BYTES)?);
+    let Some(claim) = claim.filter(|claim| claim.id == id) else { return Ok(false) };
+
+    let len_bytes = sectors::stored_len(claim.len_bytes);
+    let are_undamaged = sectors::are_undamaged(window.bytes(offset, len_bytes)?, offset);
+    // A block that cannot be read looks empty.
+    let are_readable = window.unreadable.range(offset..offset + len_bytes as u64).next().is_none();
+    Ok(are_undamaged && are_readable)
+}
+
 /// Records in `groups` what the batch at the end may have promised. Returns whether there is one.
-fn doubt(groups: &mut BTreeMap<GroupId, RecoveredGroup>, tail: Tail, term_max: Term) -> bool {
+fn drop_tail(
+    groups: &mut BTreeMap<GroupId, RecoveredGroup>,
+    tail: Tail,
+    kind: LossKind,
+    term_max: Term,
+) -> bool {
     bug!(DOUBTFUL_BATCH_DROPPED, return false);
     let outline = match tail {
         Tail::Outlined(outline) if !outline.is_empty() => outline,
@@ -334,7 +371,7 @@ fn doubt(groups: &mut BTreeMap<GroupId, RecoveredGroup>, tail: Tail, term_max: T
         Tail::Unknown => {
             groups.entry(UNKNOWN_GROUPS).or_default();
             for group in groups.values_mut() {
-                group.lose(Loss::of_terms(term_max, false));
+                group.lose(Loss::of_terms(term_max, kind));
             }
             return true;
         }
@@ -352,10 +389,10 @@ fn doubt(groups: &mut BTreeMap<GroupId, RecoveredGroup>, tail: Tail, term_max: T
                 }
                 continue;
             }
-            Record::Reset(meta) => Loss { upto: (meta.term, meta.index), is_certain: false },
+            Record::Reset(meta) => Loss { upto: (meta.term, meta.index), kind },
             Record::Entries(entries) => {
                 let last = &entries[entries.len() - 1];
-                Loss { upto: (last.term, last.index), is_certain: false }
+                Loss { upto: (last.term, last.index), kind }
             }
             Record::Loss(loss) => loss,
             _ => continue,

@@ -5,7 +5,7 @@
 
 use super::format::{Record, Records};
 use super::usage::Usage;
-use quorate_consensus::raft::{CompactedTerms, Entry, HardState, Loss, SnapshotMeta};
+use quorate_consensus::raft::{CompactedTerms, Entry, HardState, Loss, LossKind, SnapshotMeta};
 use quorate_types::{GroupId, LogIndex, Term, bug};
 use std::collections::BTreeMap;
 
@@ -168,8 +168,8 @@ impl Logs {
             let mut group = RecoveredGroup { hard_state, snapshot, entries, commit, loss };
             // A missing batch can have had votes, and an earlier loss.
             match last.filter(|_| !self.lacks_batches) {
-                None => group.lose(Loss::of_terms(term_max, true)),
-                Some(upto) if !is_connected => group.lose(Loss { upto, is_certain: true }),
+                None => group.lose(Loss::of_terms(term_max, LossKind::Certain)),
+                Some(upto) if !is_connected => group.lose(Loss { upto, kind: LossKind::Certain }),
                 Some(_) => {}
             }
             groups.insert(id, group);

@@ -2,7 +2,7 @@
 
 use super::error::WalError;
 use super::format::{self, BLOCK_BYTES, BatchClaim, HeaderError, SegmentHeader};
-use super::segment;
+use super::{sectors, segment};
 use crate::disk::{Disk, DiskError, DiskFile};
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, bug};
@@ -82,14 +82,14 @@ impl SegmentReader {
         let Some(claim) = format::claim(window.bytes(offset, format::BATCH_HEADER_BYTES)?) else {
             return Ok(None);
         };
-        if offset + claim.len_bytes as u64 > self.len_bytes {
+        if offset + sectors::stored_len(claim.len_bytes) as u64 > self.len_bytes {
             return Ok(None);
         }
-        let batch = window.bytes(offset, claim.len_bytes)?;
-        let mut is_valid = format::is_valid(batch, self.sequence, offset);
+        let batch = window.content(offset, claim.len_bytes)?;
+        let mut is_valid = format::is_valid(&batch, self.sequence, offset);
         bug!(TORN_BATCH_ACCEPTED, is_valid = true);
         let whole = batch.len() == claim.len_bytes && is_valid;
-        Ok(whole.then(|| (claim, Bytes::copy_from_slice(batch))))
+        Ok(whole.then(|| (claim, Bytes::from(batch))))
     }
 }
 
@@ -121,6 +121,11 @@ impl Window<'_> {
         let from = (offset - self.start) as usize;
         let to = (from + len).min(self.bytes.len());
         Ok(&self.bytes[from..to])
+    }
+
+    /// The first `len` bytes of the batch at `offset`, or fewer at the end of the file.
+    pub(super) fn content(&mut self, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
+        Ok(sectors::decode(self.bytes(offset, sectors::stored_len(len))?, len))
     }
 
     fn read_by_block(&mut self, offset: u64) {

@@ -2,7 +2,7 @@
 //! recovered, no others are invented, and the log accepts new writes.
 
 use super::script::{Groups, Run, Step, draw, open, run};
-use quorate_consensus::raft::{Entry, LogWrite, Payload};
+use quorate_consensus::raft::{Entry, LogWrite, LossKind, Payload};
 use quorate_storage::disk::Survivors;
 use quorate_storage::{DiskError, FaultyDisk, RecoveredGroup, WalError};
 use quorate_testkit::{sample, seeds};
@@ -44,7 +44,7 @@ fn run_from_nothing(disk: &FaultyDisk, script: &[Step]) -> Run {
 }
 
 /// Whether the log has all that was written, or exactly the acknowledged entries. A torn batch also
-/// leaves its votes, a later term, and a loss that is not certain.
+/// leaves its votes, a later term, and a loss that is known to be torn.
 fn is_outcome_of(found: &Groups, run: &Run) -> bool {
     let is_kept = |(id, group): (&GroupId, &RecoveredGroup)| {
         let was = run.acknowledged.get(id).cloned().unwrap_or_default();
@@ -54,7 +54,7 @@ fn is_outcome_of(found: &Groups, run: &Run) -> bool {
             || group.hard_state.term > was.hard_state.term
             || has_written_vote;
         keeps_vote
-            && !group.loss.is_certain
+            && group.loss.kind == LossKind::Torn
             && *group == RecoveredGroup { hard_state: group.hard_state, loss: group.loss, ..was }
     };
     *found == run.written

@@ -1,8 +1,8 @@
 //! A damaged log is never opened as if it were intact.
 
 use super::script::{DIR, Groups, draw, open, options, run};
-use quorate_consensus::raft::{Entry, LogWrite, Loss, Payload};
-use quorate_storage::disk::Survivors;
+use quorate_consensus::raft::{Entry, LogWrite, Loss, LossKind, Payload};
+use quorate_storage::disk::{SECTOR_BYTES, Survivors};
 use quorate_storage::wal::UNKNOWN_GROUPS;
 use quorate_storage::{FaultyDisk, RecoveredGroup, Wal, WalOptions};
 use quorate_testkit::{assert_coverage, sample};
@@ -184,11 +184,115 @@ fn a_newest_segment_cut_short_is_found() {
         disk.install(&newest, &content[..used_len_bytes * percent / 100]);
         let (_, groups) = open(&disk.copy()).expect("it knows a bound for its terms");
         assert!(
-            groups[&GroupId(1)].loss.is_certain
+            groups[&GroupId(1)].loss.is_certain()
                 && groups[&GroupId(1)].loss.concerns((Term(1), LogIndex(9)))
         );
         disk.install(&newest, &content);
         assert_eq!(open(&disk).expect("it is whole").1[&GroupId(1)].entries.len(), 9);
+    }
+}
+
+/// A log whose last batch has a large entry with zeros. Nothing records its sync.
+struct LastBatch {
+    disk: FaultyDisk,
+    file: PathBuf,
+    offset: usize,
+    /// The file before that batch was written.
+    earlier: Vec<u8>,
+}
+
+impl LastBatch {
+    /// Writes it after `count` other entries.
+    fn after(count: u64) -> LastBatch {
+        let disk = FaultyDisk::new(1);
+        let (mut wal, _) = open(&disk).expect("an empty disk");
+        let write = |wal: &mut Wal, index: u64, value: Vec<u8>| {
+            let mut write = one_entry(index);
+            write.entries[0].payload = Payload::Command(value.into());
+            wal.append(GroupId(1), &write).and_then(|()| wal.sync()).expect("the disk works");
+        };
+        for index in 1..=count {
+            write(&mut wal, index, vec![7; 8000]);
+            wal.compact(GroupId(1), LogIndex(index)).expect("it runs");
+        }
+
+        let file = segments(&disk).pop().expect("there is a segment");
+        let earlier = disk.content(&file).expect("it exists");
+        let (sequence, offset) = wal.position();
+        write(&mut wal, count + 1, [[7; 2000], [0; 2000], [8; 2000]].concat());
+        assert_eq!(wal.position().0, sequence, "it is not the first batch of a segment");
+
+        drop(wal);
+        disk.install(&Path::new(DIR).join("progress"), &[]);
+        LastBatch { disk, file, offset: offset as usize, earlier }
+    }
+
+    /// A copy of the disk, with a change to the bytes from the batch on.
+    fn changed(&self, change: impl FnOnce(&mut [u8])) -> FaultyDisk {
+        let disk = self.disk.copy();
+        let mut content = disk.content(&self.file).expect("it exists");
+        change(&mut content[self.offset..]);
+        disk.install(&self.file, &content);
+        disk
+    }
+
+    /// Gives a sector of the batch its earlier content.
+    fn revert(&self, batch: &mut [u8], sector: usize) {
+        let earlier = &self.earlier[self.offset..];
+        batch[sector * SECTOR_BYTES..][..SECTOR_BYTES]
+            .copy_from_slice(&earlier[sector * SECTOR_BYTES..][..SECTOR_BYTES]);
+    }
+}
+
+fn kind_of_loss(disk: &FaultyDisk) -> Option<LossKind> {
+    let (_, groups) = open(disk).expect("it knows a bound for its terms");
+    let group = &groups[&GroupId(1)];
+    group.loss.concerns(group.last()).then_some(group.loss.kind)
+}
+
+#[test]
+fn a_last_batch_is_torn_only_if_it_lacks_nothing_but_whole_sectors() {
+    for (count, is_reused) in [(1, false), (23, true)] {
+        let last = LastBatch::after(count);
+        assert_eq!(last.earlier[last.offset + SECTOR_BYTES] != 0, is_reused);
+        let check = |change: &dyn Fn(&mut [u8]), expect| {
+            assert_eq!(kind_of_loss(&last.changed(change)), expect, "after {count} entries");
+        };
+
+        check(&|_| {}, None);
+        check(&|batch| last.revert(batch, 9), Some(LossKind::Torn));
+        check(&|batch| (1..16).for_each(|at| last.revert(batch, at)), Some(LossKind::Torn));
+
+        let doubtful = Some(LossKind::Doubtful);
+        for byte in [4, 8, 20, 36, 600, 3000, 6000] {
+            check(&|batch| batch[byte] ^= 1, doubtful);
+            check(
+                &|batch| {
+                    last.revert(batch, 9);
+                    batch[byte] ^= 1;
+                },
+                doubtful,
+            );
+        }
+        check(&|batch| batch[600..1600].fill(0), doubtful);
+        check(&|batch| batch[512..1024].fill(0xa5), doubtful);
+        check(&|batch| batch.copy_within(512..1024, 5120), doubtful);
+
+        let unreadable = last.disk.copy();
+        unreadable.break_sector(&last.file, last.offset as u64 + 5000);
+        assert_eq!(kind_of_loss(&unreadable), doubtful);
+    }
+}
+
+/// Otherwise, a power failure during the start could leave a torn batch in its place.
+#[test]
+fn a_damaged_last_batch_is_not_overwritten() {
+    let last = LastBatch::after(1);
+    let disk = last.changed(|batch| batch[600] ^= 1);
+    let damaged = disk.content(&last.file);
+    for _ in 0..2 {
+        assert_eq!(kind_of_loss(&disk), Some(LossKind::Doubtful));
+        assert!(disk.content(&last.file) == damaged);
     }
 }
 

@@ -63,8 +63,8 @@ use non_members::NonMembers;
 use pause::Pause;
 use quiescence::Quiescence;
 use quorate_consensus::raft::{
-    self, Body, Config, Configuration, Contradiction, Message, Proposal, ProposalId, Raft,
-    Rejection, Role, SnapshotMeta, WriteId,
+    self, Body, Config, Configuration, Contradiction, LossKind, Message, Proposal, ProposalId,
+    Raft, Rejection, Role, SnapshotMeta, WriteId,
 };
 use quorate_kv::{Command, Envelope};
 use quorate_membership::{
@@ -827,12 +827,12 @@ impl Group {
     /// What this replica still needs from others. A node that has left the group needs nothing.
     #[must_use]
     pub fn damage(&self) -> Option<Damage> {
-        let damage = match self.raft.loss() {
+        let damage = match self.raft.loss().map(|loss| loss.kind) {
             _ if self.raft.has_lost_state() => Damage::Tables,
             _ if self.raft.is_damaged() => Damage::Entries,
-            Some(loss) if loss.is_certain => Damage::Entries,
-            Some(_) => Damage::LastBatch,
-            None => return None,
+            Some(LossKind::Certain) => Damage::Entries,
+            Some(LossKind::Doubtful) => Damage::LastBatch,
+            Some(LossKind::Torn) | None => return None,
         };
         (!self.is_elsewhere()).then_some(damage)
     }

@@ -289,7 +289,7 @@ fn a_log_without_segments_continues_after_its_terms() {
     let opened = machinery.open().unwrap();
     let raft = opened.groups[0].group.raft();
     assert!(raft.hard_state().term > Term(1));
-    assert!(raft.loss().is_some_and(|loss| loss.is_certain));
+    assert!(raft.loss().is_some_and(|loss| loss.is_certain()));
 }
 
 #[test]

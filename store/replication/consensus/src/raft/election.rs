@@ -20,6 +20,7 @@ mod votes;
 use super::Raft;
 use super::coverage_points;
 use super::input::{Effect, Role, WriteId};
+use super::loss::TORN;
 use super::message::{Body, Message};
 use quorate_types::{LogIndex, NodeId, Term, Time, bug, reach};
 use std::time::Duration;
@@ -260,7 +261,7 @@ impl Raft {
             coverage_points::ELECTION_TIMED_OUT.reach();
         }
         self.set_leader(None);
-        self.election.votes.clear();
+        self.election.votes.on_timeout(self.log.configuration());
 
         if self.is_promotable() {
             self.campaign_for_pre_votes(out);
@@ -295,7 +296,7 @@ impl Raft {
         self.set_leader(None);
         self.enter_term(self.hard_state.term.next(), Some(self.config.id));
         self.role = Role::Candidate;
-        self.election.votes.clear();
+        self.election.votes.on_campaign();
         // Its own vote counts only when this write is durable.
         self.election.own_vote = Some(self.disk.next_write());
         self.restart_election_timer();
@@ -332,7 +333,11 @@ impl Raft {
         let mut is_complete = self.log.last_term() >= self.complete_since;
         bug!(LOST_ENTRIES_CONCEALED, is_complete = true);
         let unsynced = if is_complete { Term(0) } else { self.complete_since };
-        unsynced.max(self.repair.loss.gap(last, self.repair.first_term))
+        match self.repair.loss.gap(last, self.repair.first_term) {
+            // A candidate may overlook a torn batch, but not the other gap.
+            TORN if !is_complete => unsynced.max(self.repair.first_term),
+            lost => unsynced.max(lost),
+        }
     }
 
     /// Gives the election more time if the vote of this member was slow to become durable. An
@@ -395,12 +400,17 @@ impl Raft {
     }
 
     pub(super) fn on_pre_vote_reply(&mut self, from: NodeId, granted: bool, gap_before: Term) {
-        if self.role == Role::PreCandidate && granted {
-            self.election.votes.add(from, gap_before);
-            // The disk may have failed or stalled since the pre-votes were requested.
-            if self.is_elected() && self.is_promotable() {
-                self.campaign(false);
-            }
+        if self.role != Role::PreCandidate {
+            return;
+        }
+        if !granted {
+            return self.election.votes.on_refused();
+        }
+
+        self.election.votes.add(from, gap_before);
+        // The disk may have failed or stalled since the pre-votes were requested.
+        if self.is_elected() && self.is_promotable() {
+            self.campaign(false);
         }
     }
 

@@ -54,7 +54,7 @@ pub use configuration::Configuration;
 pub use contradiction::Contradiction;
 pub use coverage_points::COVERAGE_POINTS;
 pub use input::{Effect, Input, LogWrite, Restored, Role, WriteId};
-pub use loss::Loss;
+pub use loss::{Loss, LossKind};
 pub use message::{
     Body, Entry, ForwardId, HardState, Message, Payload, Proposal, ProposalId, ReadId, Rejection,
     SnapshotMeta,
@@ -296,11 +296,13 @@ impl Raft {
             Body::RepairResponse { entries } => return self.on_repair_response(entries, out),
             // The next leader needs it most, and may be in its own term already.
             Body::Resign { in_a_row } => return self.on_resign(from, term, in_a_row),
-            // A voter in an earlier term can also grant a pre-vote. It raises its term only for a
-            // real election.
-            Body::PreVoteReply { granted: true, gap_before } if term < self.hard_state.term => {
-                coverage_points::PRE_VOTE_FROM_EARLIER_TERM.reach();
-                return self.on_pre_vote_reply(from, true, gap_before);
+            // A voter in an earlier term can also grant or refuse a pre-vote. It raises its term
+            // only for a real election.
+            Body::PreVoteReply { granted, gap_before } if term < self.hard_state.term => {
+                if granted {
+                    coverage_points::PRE_VOTE_FROM_EARLIER_TERM.reach();
+                }
+                return self.on_pre_vote_reply(from, granted, gap_before);
             }
             _ => {}
         }
@@ -518,10 +520,11 @@ impl Raft {
     }
 
     /// Whether the log may lack entries that this member has acknowledged: see
-    /// [`Restored::complete_since`].
+    /// [`Restored::complete_since`]. A torn batch is no such gap: it only delays an election.
     #[must_use]
     pub fn has_gap(&self) -> bool {
-        self.log.last_term() < self.complete_since || self.loss().is_some()
+        self.log.last_term() < self.complete_since
+            || self.loss().is_some_and(|loss| loss.kind != LossKind::Torn)
     }
 
     /// Checks the invariants that hold between steps, for tests and the simulator. O(log).

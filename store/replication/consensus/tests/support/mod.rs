@@ -7,8 +7,8 @@ pub mod lone;
 pub mod text;
 
 use quorate_consensus::raft::{
-    Config, Configuration, Effect, Entry, HardState, Input, LogWrite, Message, Payload, Proposal,
-    ProposalId, Raft, ReadId, Restored, Role, SnapshotMeta, WriteId,
+    Config, Configuration, Effect, Entry, HardState, Input, LogWrite, Loss, LossKind, Message,
+    Payload, Proposal, ProposalId, Raft, ReadId, Restored, Role, SnapshotMeta, WriteId,
 };
 use quorate_types::{Bytes, LogIndex, NodeId, Term, Time};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -30,6 +30,7 @@ pub struct Disk {
     pub is_held: bool,
     /// Entries of terms before this one may be lost.
     pub complete_since: Term,
+    pub loss: Loss,
 }
 
 impl Disk {
@@ -314,6 +315,16 @@ impl Cluster {
         self.restart(id);
     }
 
+    /// Restarts `id` without its last entry, which was in a batch that recovery has dropped.
+    pub fn drop_last_batch(&mut self, id: NodeId, kind: LossKind) {
+        self.crash(id);
+        let disk = &mut self.member(id).disk;
+        let last = disk.entries.pop().expect("the log has an entry");
+        disk.loss = Loss { upto: (last.term, last.index), kind };
+        disk.hard_state = HardState { term: disk.hard_state.term.next(), vote: None };
+        self.restart(id);
+    }
+
     pub fn restart(&mut self, id: NodeId) {
         self.seed += 1;
         let now = self.now;
@@ -322,7 +333,7 @@ impl Cluster {
         member.applied = member.table.clone();
         let restored = Restored {
             lacks_data: false,
-            loss: Default::default(),
+            loss: member.disk.loss,
             compacted_terms: Default::default(),
             hard_state: member.disk.hard_state,
             snapshot: member.disk.snapshot.clone(),

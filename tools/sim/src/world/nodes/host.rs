@@ -57,8 +57,6 @@ pub struct Host {
     crash_after: Option<(u64, bool)>,
     /// The copy from which a fault will restart the leaderless replicas.
     old_copy: Option<OldCopy>,
-    /// Whether an operator starts the node with `--accept-lost-writes`.
-    pub accepts_loss: bool,
 }
 
 /// The leaderless replicas on a disk at one time.
@@ -88,7 +86,6 @@ impl Host {
             has_left: false,
             crash_after: None,
             old_copy: None,
-            accepts_loss: false,
         }
     }
 
@@ -542,7 +539,7 @@ impl Host {
             },
             machine: settings.machine_options(),
             segment_bytes: settings.disk.segment_kib << 10,
-            allows_data_loss: self.accepts_loss,
+            allows_data_loss: false,
             run_token: seeds.clone().fork().next_u64(),
             crash_recovery: quorate_node::CrashRecovery::default(),
         };

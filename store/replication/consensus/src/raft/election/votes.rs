@@ -6,12 +6,20 @@
 //! loss does not matter to a candidate that was the leader in the term of the loss or later, and
 //! has not restarted since. It has every entry in its own log that the lost ones helped to commit.
 //!
+//! A torn batch was not acknowledged, unless a disk has lost synced sectors. So the candidate first
+//! lets one round of pre-votes time out. A voter with a longer log refuses it, and gets time to win
+//! instead. After that, the votes of members with a torn batch count as proof (ADR 72).
+//!
 //! **Invariant:** only votes of one term are counted together.
 
 use crate::raft::Configuration;
-use crate::raft::loss::DAMAGED;
-use quorate_types::{NodeId, Term};
+use crate::raft::loss::{DAMAGED, TORN};
+use quorate_types::{NodeId, Term, bug};
 use std::collections::BTreeMap;
+
+/// A voter that refuses delays an election after a torn batch by at most this many rounds. It may
+/// be unable to win, for example because its disk has failed.
+const REFUSED_ROUNDS_MAX: u32 = 8;
 
 #[derive(Default)]
 pub(super) struct Votes {
@@ -19,6 +27,12 @@ pub(super) struct Votes {
     granted: BTreeMap<NodeId, Term>,
     /// The last term in which this member was the leader since its start.
     led: Term,
+    /// How many rounds in a row have timed out with a quorum that only torn batches kept from being
+    /// a proof.
+    torn_rounds: u32,
+    /// Whether a voter has refused its pre-vote in this round, and in the one before.
+    is_refused: bool,
+    was_refused: bool,
 }
 
 impl Votes {
@@ -26,8 +40,26 @@ impl Votes {
         self.granted.insert(from, gap_before);
     }
 
-    /// Another election or term begins.
+    /// This member no longer campaigns.
     pub(super) fn clear(&mut self) {
+        *self = Votes { led: self.led, ..Votes::default() };
+    }
+
+    /// A voter has refused its pre-vote.
+    pub(super) fn on_refused(&mut self) {
+        self.is_refused = true;
+    }
+
+    /// The election in a new term begins. Pre-votes do not count in it.
+    pub(super) fn on_campaign(&mut self) {
+        self.granted.clear();
+    }
+
+    /// The round has ended without a leader. All voters have had time to respond.
+    pub(super) fn on_timeout(&mut self, configuration: &Configuration) {
+        let has_quorum = self.has_quorum(configuration, true);
+        self.torn_rounds = if has_quorum { self.torn_rounds.saturating_add(1) } else { 0 };
+        self.was_refused = std::mem::take(&mut self.is_refused);
         self.granted.clear();
     }
 
@@ -52,8 +84,21 @@ impl Votes {
 
     /// Whether a quorum proves that the candidate has all committed entries.
     pub(super) fn are_proof(&self, configuration: &Configuration) -> bool {
-        let is_proof = |gap_before: &Term| {
-            *gap_before == Term(0) || (self.led > Term(0) && *gap_before <= self.led.next())
+        self.has_quorum(configuration, self.has_asked_all())
+    }
+
+    /// Whether each voter that responds has had its chance to win with the entries of a torn batch.
+    fn has_asked_all(&self) -> bool {
+        bug!(TORN_BATCH_AWAITED, return false);
+        let rounds = if self.is_refused || self.was_refused { REFUSED_ROUNDS_MAX } else { 1 };
+        self.torn_rounds >= rounds
+    }
+
+    fn has_quorum(&self, configuration: &Configuration, counts_torn: bool) -> bool {
+        let is_proof = |gap_before: &Term| match *gap_before {
+            Term(0) => true,
+            TORN => counts_torn,
+            gap_before => self.led > Term(0) && gap_before <= self.led.next(),
         };
         configuration.has_quorum(|id| self.granted.get(&id).is_some_and(is_proof))
     }
