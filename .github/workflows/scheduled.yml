@@ -59,6 +59,7 @@ jobs:
           - trial healing
           - trial neighbor
           - bench split-speed
+          - bench partial-failures
           - bench instructions
           - bench saga-timers
           - bench saga-timers --backlog

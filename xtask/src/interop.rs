@@ -86,6 +86,10 @@ pub const BENCH: &[Trial] = &[
         about: "count the instructions of Redis commands, and fail above their limits",
     },
     Trial {
+        name: "partial-failures",
+        about: "measure how long writes stop with each partial failure of a node, beside etcd, and write the table of the manual; with names of rows, only print these",
+    },
+    Trial {
         name: "performance",
         about: "measure Quorate beside etcd, Valkey and Redis, and write the page on performance; `--quick` only checks that this works",
     },

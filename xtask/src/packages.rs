@@ -18,8 +18,9 @@ enum Sign {
     Exists(&'static str),
 }
 
-const PACKAGES: [Package; 21] = [
+const PACKAGES: [Package; 22] = [
     Package { name: "valgrind", sign: Sign::Runs(&["valgrind", "--version"]) },
+    Package { name: "strace", sign: Sign::Runs(&["strace", "-V"]) },
     Package { name: "faketime", sign: Sign::Runs(&["faketime", "--version"]) },
     Package { name: "etcd-client", sign: Sign::Runs(&["etcdctl", "version"]) },
     Package { name: "protobuf-compiler", sign: Sign::Runs(&["protoc", "--version"]) },

@@ -30,6 +30,7 @@ mod namespaces;
 mod neighbor;
 mod network;
 mod openapi;
+mod partial_failures;
 mod performance;
 mod process;
 mod redis_cluster;
@@ -51,7 +52,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 31] = [
+const COMMANDS: [(&str, Run); 32] = [
     ("backup", backup::run),
     ("bounds", bounds::run),
     ("chaos-clients", chaos_clients::run),
@@ -68,6 +69,7 @@ const COMMANDS: [(&str, Run); 31] = [
     ("kafka", kafka::run),
     ("neighbor", neighbor::run),
     ("openapi", openapi::run),
+    ("partial-failures", partial_failures::run),
     ("performance", performance::run),
     ("redis-diff", redis_diff::run),
     ("redis-memory", performance::redis_memory::run),

@@ -75,11 +75,24 @@ pub fn build(count: usize) -> Result<(), String> {
 /// # Errors
 /// The error of `nft`.
 pub fn partition(blocked: &[Link], count: usize) -> Result<(), String> {
+    drop_packets(blocked, count, "")
+}
+
+/// Like [`partition`], but packets of up to 1,000 bytes still pass.
+///
+/// # Errors
+/// The error of `nft`.
+pub fn drop_large_packets(links: &[Link], count: usize) -> Result<(), String> {
+    drop_packets(links, count, "meta length gt 1000")
+}
+
+/// `condition` selects packets, in the language of `nft`.
+fn drop_packets(blocked: &[Link], count: usize, condition: &str) -> Result<(), String> {
     let mut senders: BTreeMap<usize, Vec<String>> = (0..count).map(|at| (at, Vec::new())).collect();
     for (from, to) in blocked {
         senders.entry(*to).or_default().push(address(*from));
     }
-    senders.into_iter().try_for_each(|(at, from)| filter(at, &from))
+    senders.into_iter().try_for_each(|(at, from)| filter(at, &from, condition))
 }
 
 /// Blocks the connections that one member opens to another, until the next [`partition`]. Unlike
@@ -110,12 +123,12 @@ pub fn throttle(at: usize, rate: Option<&str>) -> Result<(), String> {
     run(Command::new("tc").args(line.split(' ')))
 }
 
-fn filter(at: usize, from: &[String]) -> Result<(), String> {
+fn filter(at: usize, from: &[String], condition: &str) -> Result<(), String> {
     // The table is created first so that it can be deleted whether or not it existed.
     let mut rules = format!("table ip {TABLE}\ndelete table ip {TABLE}\n");
     if !from.is_empty() {
         rules += &format!(
-            "table ip {TABLE} {{\nchain input {{\ntype filter hook input priority 0;\nip saddr {{ {} }} drop\n}}\n}}\n",
+            "table ip {TABLE} {{\nchain input {{\ntype filter hook input priority 0;\nip saddr {{ {} }} {condition} drop\n}}\n}}\n",
             from.join(", ")
         );
     }
