@@ -349,11 +349,9 @@ async fn split(
         }));
     };
 
-    if let Some(full) = server.handle.full_member() {
-        let full = server.handle.metadata().name_of(full);
-        let text = format!(
-            "the disk of {full} is almost full, so nothing was split: free space, and try again"
-        );
+    let group = keyspace.id.shard(parent);
+    if let Err(refusal) = server.handle.with_cluster(list, |cluster| cluster.check_growth(group)) {
+        let text = format!("nothing was split, because {refusal}");
         return Err(json_error(ErrorCode::OutOfSpace, &text));
     }
     if let Some(limit) = keyspace.eviction().filter(|_| keyspace.may_split()) {

@@ -27,7 +27,7 @@ pub(crate) fn failed(error: &ChangeError) -> Response {
         ChangeError::JobRunning(_) => ErrorCode::OutcomeUnknown,
         ChangeError::Failed(failure) if failure.may_be_done() => ErrorCode::OutcomeUnknown,
         ChangeError::Failed(_) => ErrorCode::Unavailable,
-        ChangeError::DiskIsLow(_) => ErrorCode::OutOfSpace,
+        ChangeError::NoRoom(_) => ErrorCode::OutOfSpace,
         _ => ErrorCode::Conflict,
     };
     json_error(code, &error.to_string())

@@ -11,13 +11,18 @@ use quorate_types::Bug;
 /// Runs a scenario with a bug or without one, and returns whether the result is right.
 pub type Case = (Bug, fn(Option<Bug>) -> bool);
 
-pub const CASES: [Case; 6] = [
+pub const CASES: [Case; 7] = [
     // Only in some runs does a write arrive at the right moment.
     (bugs::LEADER_REMOVES_ITSELF, |bug| {
         (1..=8).all(|timing_seed| moves_fail_no_write(timing_seed, bug))
     }),
     (bugs::MARK_NEVER_ENDS, |bug| {
         marks(&cluster(4, 3, &[(4, 1, 7)], bug), &["4 as dead", "4 as alive"])
+    }),
+    (bugs::PAUSED_MEMBER_AWAITED, |bug| {
+        let mut scenario = cluster(4, 3, &[(4, 1, 7)], bug);
+        scenario.faults[0].kind = FaultKind::LowDisk { target: Target::Node(4) };
+        marks(&scenario, &["4 as dead", "4 as alive"])
     }),
     (bugs::SHARDS_SHRINK, |bug| marks(&cluster(4, 4, &[(4, 1, 7)], bug), &[])),
     (bugs::MARKED_IN_OUTAGE, |bug| marks(&cluster(5, 3, &[(4, 1, 7), (5, 1, 7)], bug), &[])),

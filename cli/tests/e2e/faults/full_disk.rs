@@ -100,6 +100,11 @@ async fn a_full_minority_pauses_and_resumes_when_it_is_needed() {
     cluster.client(&[0], TIMEOUT).put("key", "value").await.unwrap();
     wait_until("a shard grows", || send(&cluster, 1, "SET key value").contains("OK"));
 
+    // Its shards continue without the full node, too.
+    let create = ["keyspace", "create", "new", "--data", "redis", "--replicas", "3", "--endpoints"];
+    let created = without_login().args(create).arg(cluster.endpoint(0)).output().unwrap();
+    assert!(created.status.success(), "{created:?}");
+
     cluster[1].kill();
     wait_until("growth is refused", || send(&cluster, 0, "SET key other").contains("on n3"));
     assert_eq!(cluster.client(&[0], TIMEOUT).delete("key").await.unwrap().deleted, 1);

@@ -10,6 +10,8 @@ quorate_types::bugs! {
     ATTEMPT_NEVER_TAKEN_OVER, "attempt-never-taken-over", "A new controller leaves the jobs of the last one as they are.";
     UNDO_REVIVES_LOCKS, "undo-revives-locks", "An undo writes the keys that had a lease.";
     UNDO_IGNORES_SELECTION, "undo-ignores-selection", "An undo of some keys deletes all others.";
+    // Room.
+    PAUSED_MEMBER_AWAITED, "paused-member-awaited", "A full member that pauses counts as up, so its shards are never repaired.";
     // Damaged disks.
     NEEDED_MEMBER_RETIRED, "needed-member-retired", "The id of a replaced disk is retired, although a Raft group has no majority without it.";
     RETURNED_DISK_IGNORED, "returned-disk-ignored", "A replaced member whose disk has returned stays replaced, and shards wait for its successor.";

@@ -5,6 +5,7 @@ use crate::jobs::Jobs;
 use crate::need::Need;
 use crate::purge::Purges;
 use crate::rejoin::{Retirements, obsolete_successor};
+use crate::room::mark_full;
 use quorate_membership::{Member, MemberCommand, Repair, Withheld};
 use quorate_node::declaration::Change;
 use quorate_node::shard_policy::{Observation, Proposal, ShardPolicy, Surroundings};
@@ -135,7 +136,7 @@ impl Controller {
             self.upkeep_at = now + INTERVAL;
             self.announce(cluster, out);
             self.watch_members(now, cluster, out);
-            if let Some(command) = obsolete_successor(cluster) {
+            for command in obsolete_successor(cluster).into_iter().chain(mark_full(cluster)) {
                 out.push(Effect::Propose { command, notice: None });
             }
             if self.purges.step(now, cluster, &Survey::new(), out) && now >= self.check_backup_at {
@@ -188,7 +189,7 @@ impl Controller {
     }
 
     fn watch_members(&mut self, now: Time, cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
-        let silent = cluster.liveness.silent(&cluster.metadata).collect();
+        let silent = cluster.absent().collect();
         let must_decide = self.repair.observe(now, &cluster.metadata, silent, cluster.leads);
         let may_retire = self.retirements.observe(now, cluster);
         self.survey.take_if(|(_, until)| *until <= now);
@@ -229,7 +230,7 @@ impl Controller {
             declarations: &cluster.declarations,
             leads_list: cluster.leads,
             silent: list.voters().filter(|id| !cluster.liveness.responds(*id)).collect(),
-            is_disk_low: cluster.is_disk_low,
+            rooms: &cluster.rooms,
             cores: self.cores,
         };
 

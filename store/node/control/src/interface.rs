@@ -4,12 +4,12 @@ use crate::liveness::Liveness;
 use quorate_consensus::raft::Configuration;
 use quorate_kv::{Command, View};
 use quorate_membership::{Capacity, ClusterMetadata, JobId, Member, MemberCommand, Phase, Usage};
-use quorate_node::Quorum;
-use quorate_node::declaration::{ChangeRefusal, Declarations, Keyspace};
+use quorate_node::declaration::{ChangeRefusal, DEFAULT_GROUP, Declarations, Keyspace};
 use quorate_node::forced_recovery::{GroupReport, Order};
 use quorate_node::shard_policy::Observation;
+use quorate_node::{Quorum, Rooms};
 use quorate_redis_data::transfer::{TransferRequest, TransferResponse};
-use quorate_types::{GroupId, NodeId, RequestFailure};
+use quorate_types::{GroupId, NodeId, RequestFailure, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ pub struct Cluster<'a> {
     pub liveness: Liveness,
     /// The time on which most members agree, in milliseconds since 1970.
     pub unix_ms: i64,
-    /// Whether the disk of any member is almost full. It may be the one that would get new shards.
-    pub is_disk_low: bool,
+    /// The room of the members.
+    pub rooms: Arc<Rooms>,
     /// Whether a continuous backup is enabled.
     pub has_backup: bool,
     /// The members of a Raft group. Empty if this node does not know them.
@@ -122,11 +122,32 @@ impl Cluster<'_> {
         self.unix_ms.max(0).unsigned_abs() / 1000
     }
 
-    /// The voter that campaigns at once in new groups. Those that respond take turns.
+    /// Whether this member responds, and does not pause its replica of the default keyspace.
+    /// Repair and changes of the catalog treat all others as down.
+    #[must_use]
+    pub fn takes_part(&self, id: NodeId) -> bool {
+        bug!(PAUSED_MEMBER_AWAITED, return self.liveness.responds(id));
+        self.liveness.responds(id) && !self.is_paused(id)
+    }
+
+    pub(crate) fn is_paused(&self, id: NodeId) -> bool {
+        // A pause lasts as long as the mark: until the room is ample.
+        let is_full = self.rooms.of(id).is_full() || self.metadata.full.contains(&id);
+        let can_do_without = |replicas| self.rooms.has_ample_quorum(&replicas);
+        is_full && self.metadata.configuration(DEFAULT_GROUP).is_some_and(can_do_without)
+    }
+
+    /// The members that have been started, and do not [take part](Cluster::takes_part).
+    pub(crate) fn absent(&self) -> impl Iterator<Item = NodeId> {
+        let started = self.metadata.present.values().filter(|member| member.has_started());
+        started.map(|member| member.id).filter(|id| !self.takes_part(*id))
+    }
+
+    /// The voter that campaigns at once in new groups. Those that take part take turns.
     #[must_use]
     pub fn first_candidate(&self) -> NodeId {
         let voters: Vec<NodeId> =
-            self.metadata.default_voters().filter(|id| self.liveness.responds(*id)).collect();
+            self.metadata.default_voters().filter(|id| self.takes_part(*id)).collect();
         let turn = self.metadata.catalog.keyspaces.len().checked_rem(voters.len());
         turn.map_or(self.me, |turn| voters[turn])
     }

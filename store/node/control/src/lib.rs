@@ -37,4 +37,4 @@ pub use need::{Disk, Need, need_for};
 pub use refetch::{Copies, next_refetch};
 pub use rejoin::Admission;
 pub use removal::{Removal, RemovalRefusal};
-pub use room::room_bytes;
+pub use room::{NoRoom, room_bytes};

@@ -1,6 +1,5 @@
 //! Which members respond. Every decision of the control plane uses this one definition.
 
-use quorate_membership::ClusterMetadata;
 use quorate_types::NodeId;
 use std::collections::BTreeSet;
 
@@ -22,14 +21,5 @@ impl Liveness {
     #[must_use]
     pub fn responds(&self, id: NodeId) -> bool {
         self.responding.contains(&id)
-    }
-
-    /// The members that have been started, and do not respond.
-    pub fn silent<'a>(
-        &'a self,
-        metadata: &'a ClusterMetadata,
-    ) -> impl Iterator<Item = NodeId> + 'a {
-        let started = metadata.present.values().filter(|member| member.has_started());
-        started.map(|member| member.id).filter(|id| !self.responds(*id))
     }
 }

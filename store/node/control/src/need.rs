@@ -265,7 +265,7 @@ mod tests {
                 leads: false,
                 liveness: Liveness::new(ME, &connected, &BTreeSet::new()),
                 unix_ms: 0,
-                is_disk_low: false,
+                rooms: Default::default(),
                 has_backup: false,
                 configuration: &|_| Configuration::default(),
             })

@@ -138,7 +138,7 @@ mod tests {
                     leads: true,
                     liveness: Liveness::new(ME, &[].into(), &[].into()),
                     unix_ms: 1000 * unix_s,
-                    is_disk_low: false,
+                    rooms: Default::default(),
                     has_backup,
                     configuration: &|_| Default::default(),
                 };

@@ -227,7 +227,7 @@ mod tests {
             leads: true,
             liveness: Liveness::new(NodeId(7), &connected, &[].into()),
             unix_ms: 0,
-            is_disk_low: false,
+            rooms: Default::default(),
             has_backup: false,
             configuration,
         }

@@ -121,7 +121,9 @@ impl Rooms {
         self.of(id).is_full() && replicas.contains(id) && self.has_ample_quorum(replicas)
     }
 
-    pub(crate) fn has_ample_quorum(&self, replicas: &Configuration) -> bool {
+    /// Whether a Raft group with these replicas can do without its full ones.
+    #[must_use]
+    pub fn has_ample_quorum(&self, replicas: &Configuration) -> bool {
         replicas.has_quorum(|id| self.can_stand_in(id))
     }
 

@@ -35,6 +35,7 @@ layout! {
         74 = Backup(change),
         75 = Retire { id },
         76 = Reinstate { id },
+        77 = MarkFull { ids },
     }
     struct ClusterVersion(number)
     struct Usage { len_bytes, busy_permille, hot_bucket }
@@ -54,7 +55,7 @@ layout! {
 
 impl MemberCommand {
     /// The range of the first byte of encoded commands.
-    pub const KINDS: RangeInclusive<u8> = 58..=76;
+    pub const KINDS: RangeInclusive<u8> = 58..=77;
 }
 
 impl Codec for Member {
@@ -159,6 +160,7 @@ mod tests {
         check(&MemberCommand::Remove { id }, &[&[62, 0xac, 0x02]]);
         check(&MemberCommand::Retire { id }, &[&[75, 0xac, 0x02]]);
         check(&MemberCommand::Reinstate { id }, &[&[76, 0xac, 0x02]]);
+        check(&MemberCommand::MarkFull { ids: [id].into() }, &[&[77, 1, 0xac, 0x02]]);
         check(&MemberCommand::Mark { id, is_dead: true }, &[&[70, 0xac, 0x02, 1]]);
         check(
             &MemberCommand::Lose { ids: [id].into(), abandons: true },

@@ -61,6 +61,8 @@ pub enum MemberCommand {
     /// Sets or ends the mark of a [dead](crate::ClusterMetadata::dead) member. Does nothing if a
     /// third of the members would be marked.
     Mark { id: NodeId, is_dead: bool },
+    /// These members are [full](crate::ClusterMetadata::full), and no others.
+    MarkFull { ids: BTreeSet<NodeId> },
     /// Removes members, unless that is done, and records them as
     /// [lost](crate::ClusterMetadata::lost). The catalog gets a new version, so that each member
     /// confirms when it has this on disk. `abandons`: as [`MemberCommand::Abandon`].
@@ -188,6 +190,7 @@ impl MemberCommand {
             | MemberCommand::Abandon { .. }
             | MemberCommand::Lose { .. }
             | MemberCommand::Mark { .. }
+            | MemberCommand::MarkFull { .. }
             | MemberCommand::Promote { .. } => Ok(()),
         }
     }

@@ -6,7 +6,7 @@
 //! **Idea:** each shard stays on its members. Missing replicas go to the emptiest members. Then
 //! single replicas move from the fullest member to the emptiest one, as long as that improves the
 //! balance. A member of weight 2 counts as equally full with twice as many shards. Replicas in
-//! different regions are more important than balance.
+//! different regions are more important than balance. So is the room of a member.
 //!
 //! **Invariant:** all members calculate the same result. So a change of these rules needs a new
 //! [`ClusterVersion`](crate::ClusterVersion). Without a change of the members, nothing moves.
@@ -22,6 +22,8 @@ pub(crate) struct Candidate {
     pub(crate) region: String,
     /// Its share of the data, relative to other members.
     pub(crate) weight: u16,
+    /// Whether it is [marked as full](crate::ClusterMetadata::full).
+    pub(crate) is_full: bool,
 }
 
 /// One shard of a keyspace.
@@ -121,6 +123,10 @@ impl Shares<'_> {
         &self.candidates[&node].region
     }
 
+    fn is_full(&self, node: NodeId) -> bool {
+        self.candidates[&node].is_full
+    }
+
     /// Less if the shard has more need for a replica in the region of `node`. The one on `leaving`
     /// does not count.
     fn crowding(
@@ -165,14 +171,16 @@ impl Shares<'_> {
         let can_take =
             |node: &NodeId| !shard.nodes.contains(node) && (self.can_hold)(shard.group, *node);
         let nodes = self.emptiest_first().into_iter().filter(can_take);
-        nodes.min_by_key(|node| self.crowding(*node, None, shard))
+        nodes.min_by_key(|node| (self.crowding(*node, None, shard), self.is_full(*node)))
     }
 
     /// The member that should give up its replica: the fullest one in the region with the most.
     fn last(&self, shard: &Shard) -> Option<NodeId> {
         let nodes =
             self.emptiest_first().into_iter().rev().filter(|node| shard.nodes.contains(node));
-        nodes.min_by_key(|node| Reverse(self.crowding(*node, Some(*node), shard)))
+        nodes.min_by_key(|node| {
+            Reverse((self.crowding(*node, Some(*node), shard), self.is_full(*node)))
+        })
     }
 
     /// Gives the shard as many replicas as it should have, spread evenly over the regions.
@@ -201,7 +209,7 @@ impl Shares<'_> {
     fn move_one(&mut self, shards: &mut [Shard]) -> bool {
         let nodes = self.emptiest_first();
         let mut pairs = Vec::new();
-        for (position, to) in nodes.iter().enumerate() {
+        for (position, to) in nodes.iter().enumerate().filter(|(_, to)| !self.is_full(**to)) {
             let fuller = nodes[position..].iter().rev();
             let is_fuller = |from: &&NodeId| {
                 self.utilization(*to, true).is_less(self.utilization(**from, false))
@@ -240,6 +248,7 @@ mod tests {
             node: NodeId(id),
             region: format!("region {}", id % regions),
             weight: *weight,
+            is_full: false,
         };
         (1..).zip(weights).map(place).collect()
     }

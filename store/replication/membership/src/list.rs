@@ -24,6 +24,9 @@ pub struct ClusterMetadata {
     pub removed: BTreeMap<NodeId, Member>,
     /// The members that [`crate::Repair`] has marked. Others get their replicas.
     pub dead: BTreeSet<NodeId>,
+    /// The members that have no room. They keep their replicas, but a new one goes to them only if
+    /// its shard would otherwise lack a replica or a region.
+    pub full: BTreeSet<NodeId>,
     /// The removed members whose messages no node accepts, even if a group needs their votes. It
     /// only grows.
     pub lost: BTreeSet<NodeId>,
@@ -213,7 +216,11 @@ impl ClusterMetadata {
         let same_keyspace =
             |left: &Shard, right: &Shard| keyspace(left.group) == keyspace(right.group);
         for shards in shards.chunk_by_mut(same_keyspace) {
-            place_evenly(&self.without_dead(candidates, shards, can_hold), shards, can_hold);
+            let mut candidates = self.without_dead(candidates, shards, can_hold);
+            for candidate in &mut candidates {
+                candidate.is_full = self.full.contains(&candidate.node);
+            }
+            place_evenly(&candidates, shards, can_hold);
         }
         shards.into_iter().map(|shard| (shard.group, shard.nodes)).collect()
     }

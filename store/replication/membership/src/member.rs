@@ -45,7 +45,12 @@ impl Member {
 
     /// This member as a candidate for the placement of shards.
     pub(crate) fn candidate(&self) -> Candidate {
-        Candidate { node: self.id, region: self.region.clone(), weight: self.weight }
+        Candidate {
+            node: self.id,
+            region: self.region.clone(),
+            weight: self.weight,
+            is_full: false,
+        }
     }
 
     /// A member whose peers reach it at `peer_addresses`: `host:port`, or several of them,

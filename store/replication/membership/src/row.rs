@@ -10,6 +10,7 @@
 //! "member/k" | id u32 BE     entry of the catalog, see `codec`
 //! "member/j" | id u64 BE     job, see `job`
 //! "member/d"                 count, dead member* | count, lost member* | count, chosen voter*; absent if all are 0
+//! "member/f"                 count, full member*; absent if there is none
 //! "member/b"                 see `backup_writers`; absent before the first backup
 //! "member/c"                 version of the catalog | last id | count, (member | confirmed version)*
 //! ```
@@ -35,6 +36,8 @@ const CATALOG: &[u8] = b"c";
 const JOB: &[u8] = b"j";
 /// The tag of the row of [`ClusterMetadata::dead`] and [`ClusterMetadata::lost`].
 const DEAD: &[u8] = b"d";
+/// The tag of the row of [`ClusterMetadata::full`].
+const FULL: &[u8] = b"f";
 /// The tag of the row of [`ClusterMetadata::backup`].
 const BACKUP: &[u8] = b"b";
 
@@ -64,6 +67,8 @@ impl ClusterMetadata {
         let is_unlike =
             marks(self) != marks(other) && marks(self) != marks(&ClusterMetadata::default());
         let members = members.chain(is_unlike.then(|| (key(DEAD), marks(self).encoded().into())));
+        let is_unlike = self.full != other.full && !self.full.is_empty();
+        let members = members.chain(is_unlike.then(|| (key(FULL), self.full.encoded().into())));
 
         let groups = unlike(&self.groups, &other.groups).map(|(group, initial)| {
             let mut row = initial.first_candidate.encoded();
@@ -159,6 +164,10 @@ impl ClusterMetadata {
         }
         if suffix == DEAD {
             (self.dead, self.lost, self.chosen_voters) = reader.read()?;
+            return reader.finish();
+        }
+        if suffix == FULL {
+            self.full = reader.read()?;
             return reader.finish();
         }
         if suffix == CATALOG {

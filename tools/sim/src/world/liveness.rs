@@ -210,14 +210,14 @@ impl<'a> LivenessCheck<'a> {
             };
 
             let lost = lost.filter(|lost| members.present.contains_key(lost));
-            let dead = &members.dead;
+            let marked = &members.dead | &members.full;
             let is_spare = |id: &NodeId| healing.is_hidden(*id) || members.is_replaced(*id);
             let spare: Vec<NodeId> = members.present.keys().copied().filter(is_spare).collect();
             if listed.is_some()
                 && lost.is_none()
                 && spare.is_empty()
                 && moving == 0
-                && dead.is_empty()
+                && marked.is_empty()
                 && present.iter().all(is_as_listed)
             {
                 return listed.iter().flat_map(Configuration::members).collect();
@@ -230,7 +230,7 @@ impl<'a> LivenessCheck<'a> {
             }
             if self.until >= deadline {
                 let description = format!(
-                    "after healing, the list of members says {listed:?}, but the leaders' configurations are {present:?}, {dead:?} are marked as dead, {spare:?} are not retired, and {moving} sets of data are still moving"
+                    "after healing, the list of members says {listed:?}, but the leaders' configurations are {present:?}, {marked:?} are marked as dead or full, {spare:?} are not retired, and {moving} sets of data are still moving"
                 );
                 env.report_violation(Invariant::Liveness, description);
                 return Vec::new();

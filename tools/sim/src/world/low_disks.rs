@@ -61,6 +61,7 @@ impl World {
 
     fn check_shards(&mut self, begins_at: Time, up: &[NodeId]) -> Result<(), String> {
         up.iter().try_for_each(|id| self.check_decisions(*id))?;
+        self.check_marks(up)?;
 
         let before = self.spared_replicas(up);
         let mut serving = up.to_vec();
@@ -70,6 +71,22 @@ impl World {
         match self.spared_replicas(up).iter().find(|replica| !before.contains(replica)) {
             Some((id, group, _)) => {
                 Err(format!("Node {id} is full, but takes entries of shard {group}, which grows."))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that the placement knows the full members.
+    fn check_marks(&self, up: &[NodeId]) -> Result<(), String> {
+        // Only a controller sets marks.
+        if !self.env.records_members() || !self.env.has_upkeep() {
+            return Ok(());
+        }
+
+        let marked = &self.env.checks.members().full;
+        match up.iter().find(|id| marked.contains(id) != self.is_full(**id)) {
+            Some(id) => {
+                Err(format!("{marked:?} are marked as full, which is wrong for node {id}."))
             }
             None => Ok(()),
         }

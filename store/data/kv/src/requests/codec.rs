@@ -35,7 +35,7 @@ layout! {
         41 = SessionClose { id },
         45 = Auth(change),
         in 30..=32 = Alarm,
-        in 58..=76 = Members,
+        in 58..=77 = Members,
     }
     enum Operation: "operation" {
         1 = Put(request),

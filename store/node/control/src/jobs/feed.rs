@@ -127,10 +127,8 @@ pub fn plan_feed(cluster: &Cluster<'_>, id: JobId, request: FeedRequest) -> Resu
                 advanced_s: cluster.unix_s(),
             }))
         }
-        _ if cluster.is_disk_low => Err(Stop::Fail(
-            "a disk of the cluster is almost full: free space, and try again".to_owned(),
-        )),
         data => {
+            cluster.check_keyspace_growth(hidden)?;
             let wanted = Keyspace::decode(&load.declaration)?;
             delivery(hidden, &wanted, load_quorum(cluster, load, &wanted), data)
                 .map(FeedPlan::Deliver)

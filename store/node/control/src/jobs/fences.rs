@@ -16,7 +16,7 @@ pub(super) const ONE: Quorum = Quorum { reads: Some(1), writes: None };
 /// members. They catch up as after any write that they have missed, and no client has seen newer
 /// data there.
 pub(super) fn load_quorum(cluster: &Cluster<'_>, load: &Load, wanted: &Keyspace) -> Quorum {
-    if load.into.is_some() || cluster.liveness.silent(&cluster.metadata).next().is_none() {
+    if load.into.is_some() || cluster.absent().next().is_none() {
         return ALL;
     }
     let members = u8::try_from(cluster.metadata.present.len()).unwrap_or(u8::MAX);

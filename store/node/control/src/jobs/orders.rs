@@ -144,6 +144,9 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
     }
 
     check_members(cluster, source, &keyspace).map_err(JobRefusal::NotReady)?;
+    cluster
+        .check_room_for(&keyspace)
+        .map_err(|refusal| JobRefusal::NotReady(refusal.to_string()))?;
     match (JobStep::Stage { from: source.id, keyspace }).plan(metadata) {
         // The job waits for it.
         Ok(_) | Err(ChangeRefusal::Splitting { .. }) => Ok(names),
@@ -193,7 +196,7 @@ fn keyspaces_of_load(cluster: &Cluster<'_>, load: &Load) -> Result<Vec<String>, 
 
 /// Checks that the keyspaces which lose a database can be fenced.
 fn check_holders(cluster: &Cluster<'_>, holders: &[&Keyspace]) -> Result<(), ChangeRefusal> {
-    let silent = cluster.liveness.silent(&cluster.metadata);
+    let silent = cluster.absent();
     let members: Vec<String> = silent.map(|id| cluster.name_of(id)).collect();
     for holder in holders {
         let name = holder.name.clone();

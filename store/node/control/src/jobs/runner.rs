@@ -109,7 +109,7 @@ pub(super) fn change_of(
         version: cluster.metadata.catalog.version,
         keyspaces: entries.into_iter().collect(),
         first_candidate: cluster.first_candidate(),
-        silent: cluster.liveness.silent(&cluster.metadata).collect(),
+        silent: cluster.absent().collect(),
         job: Some((id, job)),
         members: None,
     })
@@ -149,9 +149,9 @@ impl Context<'_> {
         self.job.hidden.expect("an attempt keeps its hidden keyspace until it ends")
     }
 
-    /// Whether all members that respond have this version of the catalog in force.
+    /// Whether all members that take part have this version of the catalog in force.
     pub fn is_known(&self, version: u64) -> bool {
-        !self.cluster.metadata.unconfirmed(version).any(|id| self.cluster.liveness.responds(id))
+        !self.cluster.metadata.unconfirmed(version).any(|id| self.cluster.takes_part(id))
     }
 
     /// Whether the keyspace with this id exports its keys to the hidden one.

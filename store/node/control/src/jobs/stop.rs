@@ -1,5 +1,6 @@
 //! Why an attempt ends early.
 
+use crate::room::NoRoom;
 use quorate_node::declaration::{ChangeRefusal, UnreadableCatalog};
 
 /// Why an attempt is undone. The text is for the operator.
@@ -8,6 +9,12 @@ pub enum Stop {
     /// Another attempt may succeed.
     Again(String),
     Fail(String),
+}
+
+impl From<NoRoom> for Stop {
+    fn from(refusal: NoRoom) -> Stop {
+        Stop::Fail(refusal.to_string())
+    }
 }
 
 quorate_types::layout! {

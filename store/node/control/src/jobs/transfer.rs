@@ -19,7 +19,7 @@ use crate::interface::{Cluster, Outcome, Survey, Work};
 use quorate_membership::{MergeMode, Phase, Task};
 use quorate_node::declaration::{ChangeRefusal, Data, JobStep, Keyspace};
 use quorate_redis_data::transfer::{Counts, Pass};
-use quorate_types::{BUCKETS, GroupId, Time, bug};
+use quorate_types::{BUCKETS, GroupId, NodeId, Time, bug};
 use std::time::Duration;
 
 /// How long a deleted or replaced keyspace keeps its data by default, in seconds.
@@ -74,7 +74,7 @@ enum Step {
     Commit,
 }
 
-/// Checks that the members which a job needs respond.
+/// Checks that the members which a job needs take part.
 pub(super) fn check_members(
     cluster: &Cluster<'_>,
     source: &Keyspace,
@@ -82,14 +82,12 @@ pub(super) fn check_members(
 ) -> Result<(), String> {
     let needs_all =
         fences::needs_all_members(&cluster.metadata, source) || !wanted.level.has_leader();
-    let silent = cluster.names_of(cluster.liveness.silent(&cluster.metadata));
-    if cluster.is_disk_low {
-        Err("a disk of the cluster is almost full: free space, and try again".to_owned())
-    } else if needs_all && source.data == Data::Redis && !silent.is_empty() {
+    let silent = cluster.names_of(cluster.absent());
+    if needs_all && source.data == Data::Redis && !silent.is_empty() {
         let level = if source.fence_needs_all_members() { source.level } else { wanted.level };
         Err(format!(
-            "with the level {level}, all members must respond, and these do not: {silent}. Start or remove them, and try \
-             again"
+            "with the level {level}, all members must respond, and these do not: {silent}. Start or remove them, or make \
+             room on those that are full, and try again"
         ))
     } else {
         Ok(())
@@ -138,11 +136,18 @@ pub(super) fn check_room(
     total_bytes: u64,
     wanted: &Keyspace,
 ) -> Result<(), String> {
-    let voters = cluster.metadata.voters().count().max(1) as u64;
+    cluster.check_room_for(wanted).map_err(|refusal| refusal.to_string())?;
+
+    let receivers = cluster.receivers(wanted);
+    let voters = receivers.len().max(1) as u64;
     let shards = u64::from(wanted.shard_count());
     let copies = wanted.replicas.map_or(voters, u64::from).min(voters);
     let needed_bytes = total_bytes.div_ceil(shards) * (shards * copies).div_ceil(voters);
-    match survey.iter().find(|(_, report)| report.capacity.free_bytes < needed_bytes) {
+
+    let is_avoided =
+        |id: NodeId| !receivers.contains(&id) && cluster.metadata.voters().any(|voter| voter == id);
+    let mut storing = survey.iter().filter(|(id, _)| !is_avoided(**id) && !cluster.is_paused(**id));
+    match storing.find(|(_, report)| report.capacity.free_bytes < needed_bytes) {
         Some((id, report)) => Err(format!(
             "the copy needs about {} on each node, but {} has room for {}: free memory or disk space there, or purge \
              deleted keyspaces",
@@ -454,9 +459,7 @@ fn load(
     source: &Keyspace,
     wanted: &Keyspace,
 ) -> Result<Step, Stop> {
-    if context.cluster.is_disk_low {
-        check_members(context.cluster, source, wanted).map_err(Stop::Fail)?;
-    }
+    context.cluster.check_keyspace_growth(context.hidden())?;
     while let Some(passed) = loader.advance(context)? {
         follow_passes += u32::from(loader.pass() == Pass::Follow);
         match loader.pass() {

@@ -46,7 +46,7 @@ impl Handle {
             leads,
             liveness: self.liveness(),
             unix_ms: self.unix_ms(),
-            is_disk_low: self.full_member().is_some(),
+            rooms: self.inner.shared.monitor.all_rooms(),
             has_backup: self.backup_settings().is_some(),
             configuration: &configuration,
         })

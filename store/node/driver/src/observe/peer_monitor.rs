@@ -63,6 +63,11 @@ impl PeerMonitor {
         self.has_full_member.load(Ordering::Acquire).then(|| self.rooms.load_full())
     }
 
+    /// The room of all members, also while none is full.
+    pub fn all_rooms(&self) -> Arc<Rooms> {
+        self.rooms.load_full()
+    }
+
     /// Sets the peers to which a connection of this executor is closed.
     pub fn set_closed(&self, executor: usize, peers: BTreeSet<NodeId>) {
         self.closed.hold().insert(executor, peers);

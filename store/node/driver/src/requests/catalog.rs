@@ -5,8 +5,8 @@
 
 use crate::requests::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::runtime::handle::Handle;
-use quorate_control::Cluster;
 use quorate_control::jobs::JobRefusal;
+use quorate_control::{Cluster, NoRoom};
 use quorate_kv::{Command, Envelope, Refusal};
 use quorate_membership::{
     CatalogChange, ClusterMetadata, JobId, MemberCommand, MemberRefusal, Phase, Task,
@@ -62,10 +62,8 @@ pub enum ChangeError {
          RENAME it, so that its name has no braces or a whole {{tag}}"
     )]
     BreaksLeaderboard { name: String, number: u16 },
-    #[error(
-        "the disk of {0} is almost full, so no keyspace was created: free space, and try again"
-    )]
-    DiskIsLow(String),
+    #[error("no keyspace was created, because {0}")]
+    NoRoom(NoRoom),
     #[error("the log refused the change: {0:?}")]
     Log(Refusal),
 }
@@ -209,10 +207,11 @@ impl Handle {
         keyspace: &declaration::Keyspace,
         user: &str,
     ) -> Result<Changed, ChangeError> {
-        self.sync_catalog().await?;
+        let metadata = self.sync_catalog().await?;
         // Repeating the creation of an existing keyspace needs no space.
-        if let Some(full) = self.full_member().filter(|_| self.keyspace(&keyspace.name).is_none()) {
-            return Err(ChangeError::DiskIsLow(self.metadata().name_of(full)));
+        if self.keyspace(&keyspace.name).is_none() {
+            self.with_cluster(metadata, |cluster| cluster.check_room_for(keyspace))
+                .map_err(ChangeError::NoRoom)?;
         }
 
         let create = || self.change_keyspace(|_| Ok(Change::Create { keyspace: keyspace.clone() }));
@@ -348,17 +347,17 @@ impl Handle {
         }
     }
 
-    /// Waits until the members that respond have this version of the catalog in force, but no
+    /// Waits until the members that take part have this version of the catalog in force, but no
     /// longer than a request may take. Returns the metadata then.
     pub(crate) async fn await_members(&self, version: u64) -> Arc<ClusterMetadata> {
         let default = self.default_keyspace();
         let deadline = Instant::now() + self.timing().request_timeout();
         loop {
             let list = default.local_view().members().clone();
-            let liveness = self.liveness();
-            if Instant::now() >= deadline
-                || !list.unconfirmed(version).any(|member| liveness.responds(member))
-            {
+            let waits = self.with_cluster(list.clone(), |cluster| {
+                list.unconfirmed(version).any(|member| cluster.takes_part(member))
+            });
+            if !waits || Instant::now() >= deadline {
                 return list;
             }
             sleep(POLL_INTERVAL).await;

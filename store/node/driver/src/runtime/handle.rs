@@ -300,13 +300,6 @@ impl Handle {
         self.inner.shared.tracer.as_ref()
     }
 
-    /// Any member whose disk is almost full. It may be the one that would get a new shard. For
-    /// writes, see [`Keyspace::full_replica`](crate::Keyspace::full_replica).
-    #[must_use]
-    pub fn full_member(&self) -> Option<NodeId> {
-        self.inner.shared.monitor.rooms()?.full_member()
-    }
-
     /// Whether the disk of this node is almost full.
     #[must_use]
     pub fn own_disk_is_low(&self) -> bool {

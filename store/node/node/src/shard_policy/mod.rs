@@ -15,6 +15,7 @@ mod led;
 mod tests;
 
 use crate::declaration::{Declarations, Keyspace};
+use crate::room::{Growth, Rooms};
 use led::Led;
 pub use led::{Load, Observation, Sample};
 use quorate_membership::{ClusterMetadata, MemberCommand, Usage};
@@ -38,8 +39,8 @@ pub struct Surroundings<'a> {
     pub leads_list: bool,
     /// The members that do not respond.
     pub silent: BTreeSet<NodeId>,
-    /// Splits and moves need disk space.
-    pub is_disk_low: bool,
+    /// A split needs room on the replicas of its shard.
+    pub rooms: &'a Rooms,
     /// The CPU cores of this node.
     pub cores: usize,
 }
@@ -124,6 +125,7 @@ impl ShardPolicy {
                 if let Some(at) = at
                     && is_due
                     && !shard.must_stay_whole
+                    && cluster.may_grow(shard.group)
                 {
                     due.push((at, usage));
                 }
@@ -131,7 +133,6 @@ impl ShardPolicy {
 
             // A keyspace splits one shard at a time, the largest first.
             if entry.splitting.is_none()
-                && !cluster.is_disk_low
                 && cluster.declarations.has_room_for_shard()
                 && let Some((at, usage)) = due.into_iter().max_by_key(|(_, usage)| usage.len_bytes)
             {
@@ -162,8 +163,7 @@ impl ShardPolicy {
         let is_due =
             |(first, last): (Time, Time)| now >= (last + SETTLED).min(first + MOVE_DELAY_MAX);
         // A shard that moves to a silent member would lose a replica.
-        let is_risky =
-            cluster.is_disk_low || cluster.holders().any(|id| cluster.silent.contains(&id));
+        let is_risky = cluster.holders().any(|id| cluster.silent.contains(&id));
         if is_risky || !self.changed_at.is_some_and(is_due) {
             return false;
         }
@@ -177,9 +177,13 @@ impl ShardPolicy {
 impl Surroundings<'_> {
     /// The members that get shards.
     fn holders(&self) -> impl Iterator<Item = NodeId> {
-        self.list
-            .voters()
-            .filter(|id| self.list.present[id].has_started() && !self.list.dead.contains(id))
+        let started = self.list.voters().filter(|id| self.list.present[id].has_started());
+        started.filter(|id| !self.list.dead.contains(id) && !self.list.full.contains(id))
+    }
+
+    fn may_grow(&self, shard: GroupId) -> bool {
+        let replicas = self.list.configuration(shard).unwrap_or_default();
+        self.rooms.decide(&replicas, true) == Growth::Admitted
     }
 
     fn has_spare_nodes(&self, keyspace: &Keyspace) -> bool {

@@ -2,7 +2,7 @@
 
 use super::{Load, Observation, Proposal, ShardPolicy, Surroundings};
 use crate::declaration::{Change, Data, Declarations, Keyspace};
-use crate::{Origin, RedisRequest};
+use crate::{Origin, RedisRequest, Room, Rooms};
 use quorate_membership::{ClusterMetadata, Member, MemberCommand};
 use quorate_redis_data::{Command, ShardRequest};
 use quorate_types::{GroupId, NO_WAITER, NodeId, Rng, ShardSet, Time};
@@ -21,7 +21,7 @@ struct World {
     buckets: Vec<(u64, u64)>,
     silent: BTreeSet<NodeId>,
     must_stay_whole: bool,
-    is_disk_low: bool,
+    rooms: Rooms,
     cores: usize,
     joint_percent: u64,
 }
@@ -84,7 +84,7 @@ impl World {
     fn step(&mut self, me: NodeId) -> usize {
         let list = &self.list.clone();
         let silent = self.silent.clone();
-        let is_disk_low = self.is_disk_low;
+        let rooms = &self.rooms.clone();
         let led = list.groups.keys().filter(|group| list.placement(**group).unwrap().leader == me);
         let led: Vec<_> = led.map(|group| self.observe(*group)).collect();
         let declarations = &Declarations::of_catalog(&list.catalog).unwrap();
@@ -94,7 +94,7 @@ impl World {
             declarations,
             leads_list: me.0 == 1,
             silent,
-            is_disk_low,
+            rooms,
             cores: self.cores,
         };
         let proposals = self.policies.entry(me).or_default().step(self.now, &cluster, &led);
@@ -127,16 +127,30 @@ fn data_spreads_over_new_nodes_and_then_nothing_is_logged() {
 }
 
 #[test]
+fn splits_and_moves_continue_without_a_full_member() {
+    let mut world = World::new(6, (20, 0));
+    let is_empty = |id: &NodeId| world.list.shards_placed_on(*id).count() == 0;
+    let empty: Vec<NodeId> = world.list.voters().filter(is_empty).collect();
+    world.rooms.limited = [(empty[0], Room::Full)].into();
+    world.apply(&MemberCommand::MarkFull { ids: [empty[0]].into() });
+
+    world.run(200);
+    let has_shards = empty.iter().map(|id| world.list.shards_placed_on(*id).count() > 0);
+    assert_eq!(has_shards.collect::<Vec<_>>(), [false, true, true]);
+}
+
+#[test]
 fn splits_and_moves_wait_while_they_could_harm() {
     let mut world = World::new(4, (6, 0));
-    for obstacles in [(true, false), (false, true)] {
-        (world.must_stay_whole, world.is_disk_low) = obstacles;
+    for (must_stay_whole, room) in [(true, Room::Tight), (false, Room::Full)] {
+        world.must_stay_whole = must_stay_whole;
+        world.rooms.limited = (1..=4).map(|id| (NodeId(id), room)).collect();
         world.run(20);
         assert_eq!(world.shards().len(), 1);
     }
     let empty =
         world.list.voters().find(|id| world.list.shards_placed_on(*id).count() == 0).unwrap();
-    world.is_disk_low = false;
+    world.rooms = Rooms::default();
     world.silent = [empty].into();
     world.run(1);
     assert_eq!(

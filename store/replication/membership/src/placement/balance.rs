@@ -88,7 +88,7 @@ impl ClusterMetadata {
         can_hold: &dyn Fn(GroupId, NodeId) -> bool,
     ) {
         let mut holders = BTreeMap::new();
-        for Candidate { node, region, weight } in candidates {
+        for Candidate { node, region, weight, .. } in candidates {
             holders
                 .insert(*node, Holder { region, weight: (*weight).max(1).into(), total: [0; 2] });
         }
@@ -128,6 +128,7 @@ impl ClusterMetadata {
                 for to in alive
                     .iter()
                     .filter(|to| (is_new || movable == Movable::All) && !nodes.contains(to))
+                    .filter(|to| !self.full.contains(to))
                 {
                     let gain = holders[&from].gain(&holders[to], *cost, role);
                     // A move must not put more replicas of a group into one region.

@@ -275,6 +275,30 @@ mod tests {
     }
 
     #[test]
+    fn a_full_member_keeps_its_replicas_and_gets_only_those_that_need_it() {
+        let apply = |list: &ClusterMetadata, command| list.apply(&command).expect("allowed");
+        let mark = |ids: &[u64]| MemberCommand::MarkFull {
+            ids: ids.iter().copied().map(NodeId).collect(),
+        };
+        let remove = |id| MemberCommand::Remove { id: NodeId(id) };
+        let kept = |list: &ClusterMetadata| loads(list)[0].0;
+
+        let marked = apply(&started(5, 3), mark(&[1]));
+        assert_eq!(marked.groups, started(5, 3).groups);
+        let rows = marked.rows_unlike(&ClusterMetadata::default());
+        assert_eq!(ClusterMetadata::from_rows(rows).as_ref(), Ok(&marked));
+
+        let smaller = apply(&marked, remove(5));
+        assert_eq!(kept(&smaller), kept(&marked));
+        assert_eq!(kept(&apply(&smaller, remove(4))), 128);
+        assert!(apply(&smaller, remove(1)).full.is_empty());
+        assert_even(&apply(&smaller, mark(&[])), 3);
+
+        let empty = apply(&ClusterMetadata::of((1..=4).map(member), 7), mark(&[1]));
+        assert_eq!(kept(&start(&empty, 3)), 0);
+    }
+
+    #[test]
     fn the_number_of_replicas_can_change() {
         let list = started(5, 3);
         assert_even(&start(&list, 5), 5);

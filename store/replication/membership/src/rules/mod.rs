@@ -99,6 +99,7 @@ impl ClusterMetadata {
                 list.member(*id)?;
                 list.mark(*id, *is_dead);
             }
+            MemberCommand::MarkFull { ids } => list.full.clone_from(ids),
             MemberCommand::Lose { ids, abandons } => list.lose(ids, *abandons)?,
             MemberCommand::Update { id, peer_urls } => {
                 list.member(*id)?.peer_urls.clone_from(peer_urls);
@@ -126,6 +127,7 @@ impl ClusterMetadata {
     fn settle(&mut self, before: &ClusterMetadata) {
         self.raise_version();
         self.clean_catalog();
+        self.full.retain(|id| self.present.contains_key(id));
         let voters = before.default_voters().filter(|id| before.present[id].has_started());
         self.choose_voters(&voters.collect());
         self.place_replicas();

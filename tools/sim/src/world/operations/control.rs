@@ -122,7 +122,7 @@ impl World {
             unix_ms: 1000
                 * self.hosts[&id].wall_clock.unix_s(self.healed_at.unwrap_or(self.env.now()))
                     as i64,
-            is_disk_low: running.monitor.disks().rooms().full_member().is_some(),
+            rooms: running.monitor.disks().rooms().clone(),
             has_backup: self.env.scenario.settings.backup,
             configuration: &configuration,
         })
