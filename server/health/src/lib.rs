@@ -18,6 +18,7 @@ mod assess;
 mod cluster;
 mod events;
 mod finding;
+mod growth;
 mod health;
 mod keyspace;
 mod last_minute;

@@ -469,6 +469,8 @@ pub struct DiskStatus {
     pub free_bytes: Option<u64>,
     /// With less free space, this node pauses, or its shards refuse writes that add data.
     pub reserve_bytes: u64,
+    /// The time until it reaches its reserve, at the present growth. `None` unless that is soon.
+    pub full_in_s: Option<u64>,
     pub log_len_bytes: u64,
     /// The number of recent syncs of the log.
     pub syncs: u64,
@@ -488,6 +490,8 @@ pub struct MemoryStatus {
     pub max_bytes: Option<u64>,
     /// Whether it refuses Redis writes because of `maxmemory`.
     pub is_full: bool,
+    /// The time until it reaches `maxmemory`, at the present growth. `None` unless that is soon.
+    pub full_in_s: Option<u64>,
     /// The Redis data of all keyspaces, including deleted ones.
     pub data_bytes: u64,
     /// The newest log entries, the write buffers and the block cache.

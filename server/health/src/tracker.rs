@@ -6,6 +6,7 @@ use crate::assess::findings_of;
 use crate::cluster::{DOWN_MS, STARTING_MS, is_cut_off};
 use crate::events;
 use crate::finding::{Finding, Kind, Severity};
+use crate::growth::Growth;
 use crate::last_minute::LastMinute;
 use crate::status::{
     ClientLoad, ClientName, Event, EventKind, KeyLoad, KeyspaceStatus, NodeStatus, Onset,
@@ -83,6 +84,7 @@ pub struct Tracker {
     /// Oldest first.
     events: Vec<Event>,
     last_minute: LastMinute,
+    growth: Growth,
 }
 
 /// The name, the id and the number of shards of a keyspace.
@@ -122,6 +124,7 @@ impl Tracker {
     pub fn observe(&mut self, status: &mut NodeStatus, counters: Counters) -> Vec<Change> {
         self.record(status, counters);
         self.record_rejoins(status);
+        self.growth.observe(status);
         let is_restarting = status.uptime_ms < STARTING_MS || !self.absences.is_empty();
         if let Some(election) = self.last_minute.observe(status, is_restarting) {
             events::add(&mut self.events, election);
@@ -254,6 +257,7 @@ impl Tracker {
         status.events.retain(|event| event.kind == EventKind::Job);
         status.events.extend_from_slice(&self.events);
         self.last_minute.complete(status);
+        self.growth.complete(status);
 
         let earlier = self
             .observations

@@ -40,6 +40,12 @@ fn reaches(used: u64, percent: u64, limit: u64) -> bool {
     u128::from(used) * 100 >= u128::from(limit) * u128::from(percent)
 }
 
+/// A sentence with the time that is left, if that is known. It begins with a space.
+fn forecast(full_in_s: Option<u64>) -> String {
+    let left = full_in_s.map(|seconds| time(seconds.max(1).saturating_mul(1000)));
+    left.map(|left| format!(" At the present growth, it is full in {left}.")).unwrap_or_default()
+}
+
 fn disk_space(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Option<Finding> {
     let free = status.disk.free_bytes?;
     let reserve = status.disk.reserve_bytes;
@@ -55,12 +61,17 @@ fn disk_space(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Op
             "Shards whose other replicas have room continue without it, and its clients must use other nodes. Its \
              other shards refuse writes that add data.",
         ),
-        Some(usable) if usable < reserve.max(stored / GROWTH_SHARE) => {
-            let problem = format!("The disk of {name} is almost full: {sizes}.");
+        Some(usable) => {
+            let state = match status.disk.full_in_s {
+                _ if usable < reserve.max(stored / GROWTH_SHARE) => "almost full",
+                Some(_) => "filling up",
+                None => return None,
+            };
+            let forecast = forecast(status.disk.full_in_s);
+            let problem = format!("The disk of {name} is {state}: {sizes}.{forecast}");
             Finding::new(Kind::DiskAlmostFull, Severity::Warning, problem)
                 .impact("Below the reserve, it will pause, or its shards will refuse writes that add data.")
         }
-        Some(_) => return None,
     };
     let advice =
         format!("on {name}: free disk space there. If all nodes fill up, delete keys and compact");
@@ -129,9 +140,14 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
     }
 
     // Data that can be evicted does not count, because it causes no refusals.
-    let max =
-        max.filter(|max| reaches(resident.saturating_sub(evictable), ALMOST_PERCENT, *max))?;
-    let problem = format!("{name} is near its memory limit: {}.", usage(max));
+    let max = max?;
+    let state = match memory.full_in_s {
+        _ if reaches(resident.saturating_sub(evictable), ALMOST_PERCENT, max) => "near",
+        Some(_) => "approaching",
+        None => return None,
+    };
+    let forecast = forecast(memory.full_in_s);
+    let problem = format!("{name} is {state} its memory limit: {}.{forecast}", usage(max));
     let impact =
         format!("At the limit, {name} will refuse writes that add data to {}.", list(&limited));
     Some(raise(Finding::new(Kind::MemoryAlmostFull, Severity::Warning, problem).impact(impact)))

@@ -1,6 +1,6 @@
 //! What a node remembers.
 
-use super::{NOW_S, World, brief};
+use super::{GB, NOW_S, PLAYERS, World, brief};
 use crate::status::RefusalCause;
 use crate::{Change, Counters, KeyspaceCounters, NodeStatus, Tracker, assess};
 
@@ -218,4 +218,56 @@ fn a_peer_that_rejoins_leaves_an_event_and_a_finding_for_a_day() {
 
     node.status.unix_s += crate::EVENTS_KEPT_S;
     assert_eq!(node.run(1, |_| {}), "-node-rebuilt");
+}
+
+/// The findings of a node after some minutes. `change` gets the seconds since the first one.
+fn problems_after(minutes: u64, change: fn(&mut NodeStatus, u64)) -> String {
+    let mut status = World::new(3, &[PLAYERS]).node(1).clone();
+    let of_keyspace = |keyspace: &crate::status::KeyspaceStatus| KeyspaceCounters {
+        requests: vec![0; keyspace.shards.len()],
+        ..KeyspaceCounters::default()
+    };
+    let keyspaces = status.keyspaces.iter().map(of_keyspace).collect();
+    let counters = Counters { keyspaces, ..Counters::default() };
+
+    let mut tracker = Tracker::default();
+    for seconds in (0..=60 * minutes).step_by(10) {
+        status.uptime_ms += 10_000;
+        change(&mut status, seconds);
+        tracker.observe(&mut status, counters.clone());
+    }
+    tracker.findings().iter().map(|finding| finding.problem.clone()).collect()
+}
+
+#[test]
+fn steady_growth_is_reported_with_the_time_that_is_left() {
+    let check = |minutes, change, expect: &str| {
+        let problems = problems_after(minutes, change);
+        assert!(
+            problems.ends_with(expect) && problems.is_empty() == expect.is_empty(),
+            "{problems}"
+        );
+    };
+
+    let own_data: fn(&mut NodeStatus, u64) = |status, seconds| {
+        status.keyspaces[0].tables_len_bytes = seconds * GB / 10;
+        status.disk.free_bytes = Some(50 * GB - seconds * GB / 10);
+    };
+    check(1, own_data, "At the present growth, it is full in 7 minutes.");
+
+    let other_program: fn(&mut NodeStatus, u64) =
+        |status, seconds| status.disk.free_bytes = Some(50 * GB - seconds * GB / 100);
+    check(10, other_program, "");
+    check(15, other_program, "it is full in 66 minutes.");
+
+    let redis_data: fn(&mut NodeStatus, u64) = |status, seconds| {
+        status.memory.data_bytes = seconds * GB / 100;
+        status.memory.resident_bytes = Some(GB + seconds * GB / 100);
+    };
+    check(1, redis_data, "it is full in 7 minutes.");
+
+    // A jump, the sawtooth of merges, and growth that is too slow for so short a period.
+    check(1, |status, seconds| status.memory.data_bytes = seconds / 40 * 4 * GB, "");
+    check(2, |status, seconds| status.keyspaces[0].tables_len_bytes = seconds % 40 * GB, "");
+    check(2, |status, seconds| status.memory.data_bytes = seconds * GB / 1000, "");
 }

@@ -310,6 +310,7 @@ fn memory(server: &Server) -> MemoryStatus {
         limit_bytes: machine_memory_bytes().into_iter().chain(cgroup_memory_limit_bytes()).min(),
         max_bytes: Some(limit.max()).filter(|max| *max > 0),
         is_full: limit.is_full(),
+        full_in_s: None,
         data_bytes: server.redis.usage().iter().map(|shard| shard.len_bytes).sum(),
         storage_bytes: server.handle.storage_memory_bytes(),
         request_bytes: server.held_len_bytes().iter().map(|(_, len_bytes)| len_bytes).sum(),
