@@ -27,7 +27,7 @@ struct Details {
     refusal: Option<Refusal>,
     key: Option<Bytes>,
     claimed_user: Option<String>,
-    metadata: Vec<(&'static str, &'static str)>,
+    metadata: Vec<(&'static str, String)>,
 }
 
 /// Defines a constructor for each code.
@@ -98,8 +98,8 @@ impl CallError {
     }
 
     /// Adds metadata for the client.
-    pub(crate) fn with_metadata(mut self, name: &'static str, value: &'static str) -> CallError {
-        self.0.metadata.push((name, value));
+    pub(crate) fn with_metadata(mut self, name: &'static str, value: &str) -> CallError {
+        self.0.metadata.push((name, value.to_owned()));
         self
     }
 
@@ -196,7 +196,10 @@ impl From<CallError> for Status {
     fn from(CallError(details): CallError) -> Status {
         let mut status = Status::new(details.code, details.message);
         for (name, value) in details.metadata {
-            status.metadata_mut().insert(name, MetadataValue::from_static(value));
+            // The name of a node can have characters that a header cannot.
+            if let Ok(value) = MetadataValue::try_from(value) {
+                status.metadata_mut().insert(name, value);
+            }
         }
         status
     }

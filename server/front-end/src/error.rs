@@ -11,6 +11,8 @@ use tonic::Code;
 
 /// Names an error that etcd does not have, so that no client must compare its text.
 const ERROR_NAME: &str = "quorate-error";
+/// The metadata with what Quorate would add to a text of etcd.
+pub const ADVICE: &str = "quorate-advice";
 
 /// A status with etcd's prefix.
 fn status(code: Code, text: &str) -> CallError {
@@ -280,7 +282,13 @@ pub(crate) fn not_enough_started() -> CallError {
     // The text must stay that of etcd, so the advice is in a header.
     let advice = "too few of the remaining members are connected to form a majority, so writes would stop. Restart a \
                   member first, or add a new one";
-    refusal.with_metadata("quorate-advice", advice)
+    refusal.with_metadata(ADVICE, advice)
+}
+
+/// The disk of the member with this name is full. Clients compare the text with that of etcd.
+pub(crate) fn disk_full(member: &str) -> CallError {
+    let advice = format!("free disk space on {member}, or delete keys");
+    refusal(Refusal::NoSpace).with_metadata(ADVICE, &advice)
 }
 
 /// The login does not match the users that this node has, but they may be out of date.

@@ -107,6 +107,10 @@ async fn a_full_minority_pauses_and_resumes_when_it_is_needed() {
 
     cluster[1].kill();
     wait_until("growth is refused", || send(&cluster, 0, "SET key other").contains("on n3"));
+    let refused = send(&cluster, 0, "EVAL return(redis.call('SET','key','other')) 0");
+    assert!(refused.contains("on n3"), "{refused}");
+    let refused = cluster.client(&[0], TIMEOUT).put("key", "other").await.unwrap_err().to_string();
+    assert!(refused.contains("space exceeded: free disk space on n3"), "{refused}");
     assert_eq!(cluster.client(&[0], TIMEOUT).delete("key").await.unwrap().deleted, 1);
 }
 

@@ -2,6 +2,7 @@
 
 use super::json::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode, header};
+use quorate_front_end::error::ADVICE;
 use quorate_front_end::grpc::{Body, Code, Status};
 use quorate_types::Bytes;
 use serde_json::json;
@@ -15,6 +16,11 @@ pub(super) fn refuse(status: &Status) -> Response<Body> {
         && let Ok(challenge) = HeaderValue::try_from(status.message())
     {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    if let Some(advice) = status.metadata().get(ADVICE)
+        && let Ok(advice) = HeaderValue::from_bytes(advice.as_encoded_bytes())
+    {
+        response.headers_mut().insert(ADVICE, advice);
     }
     response
 }
@@ -77,6 +83,13 @@ mod tests {
             text(&status),
             r#"{"code":5,"message":"etcdserver: \"x\" is not there","details":[]}"#
         );
+    }
+
+    #[test]
+    fn advice_becomes_a_header() {
+        let mut status = Status::resource_exhausted("etcdserver: mvcc: database space exceeded");
+        status.metadata_mut().insert(super::ADVICE, "free n3".parse().expect("it is ASCII"));
+        assert_eq!(refuse(&status).headers()[super::ADVICE], "free n3");
     }
 
     #[test]

@@ -629,14 +629,15 @@ impl Rpc {
         view: &View,
         command: &Command,
     ) -> Result<Option<(RefusalCause, CallError)>, CallError> {
-        let is_full = self.served.keyspace.full_replica().is_some();
-        if is_full && growth_len_bytes(command) > 0 {
-            return Ok(Some((RefusalCause::Disk, error::refusal(Refusal::NoSpace))));
+        let full = self.served.keyspace.full_replica();
+        if let Some(full) = full.filter(|_| growth_len_bytes(command) > 0) {
+            let name = self.server.handle.metadata().name_of(full);
+            return Ok(Some((RefusalCause::Disk, error::disk_full(&name))));
         }
 
         // Usually, the disk has enough space to delete everything, and nothing needs to be
         // measured.
-        let may_exceed = |limit: &u64| is_full || view.live_len_bytes() > *limit;
+        let may_exceed = |limit: &u64| full.is_some() || view.live_len_bytes() > *limit;
         if let Some(limit) = self.served.keyspace.max_delete_len_bytes().filter(may_exceed) {
             let deleted =
                 deleted_len_bytes(view, command, limit).map_err(|source| error::tables(&source))?;

@@ -81,7 +81,7 @@ impl ResourceLimit {
         match self {
             ResourceLimit::Memory => "OOM command not allowed when used memory > 'maxmemory'.",
             ResourceLimit::Disk => {
-                "MISCONF the disk of this node is almost full, and the command may add data."
+                "MISCONF the disk of a replica is almost full, and the command may add data."
             }
         }
     }

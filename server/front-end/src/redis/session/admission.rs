@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::observe::audit;
 use quorate_node::declaration::DATABASES_MAX;
 use quorate_redis_data::{Command, Group, Request, ResourceLimit, Response, Rights, Watched};
-use quorate_redis_server::{CommandFailure, is_maxmemory};
+use quorate_redis_server::{CommandFailure, is_maxmemory, root_error};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, GroupId, NodeId, RequestFailure};
 
@@ -27,6 +27,8 @@ pub(super) struct FollowUp {
     rights: Option<Rights>,
     /// Scripts, whose calls can be denied.
     scripts: Vec<(usize, Command)>,
+    /// The member that keeps scripts from adding data.
+    full: Option<NodeId>,
 }
 
 impl FollowUp {
@@ -162,9 +164,11 @@ impl RedisSession {
         let mut follow_up = None::<Box<FollowUp>>;
         for (position, command) in commands.iter_mut().enumerate() {
             // Only the shard knows whether a script adds data.
-            if command.spec().group == Group::Script && keyspace.full_replica_for(command).is_some()
+            if command.spec().group == Group::Script
+                && let Some(full) = keyspace.full_replica_for(command)
             {
                 command.note_resource_limit(ResourceLimit::Disk);
+                follow_up.get_or_insert_default().full = Some(full);
             }
             if let Some(kind) = audit::of_command(command, declared.audit) {
                 let line =
@@ -205,6 +209,10 @@ impl RedisSession {
         }
 
         let Some(follow_up) = follow_up else { return };
+        if let Some(full) = follow_up.full {
+            name_full_member(replies, &self.store.handle.metadata().name_of(full));
+        }
+
         let replies = match &mut replies[..] {
             [Reply::Array(replies)] if is_transaction => replies,
             // The transaction was not executed.
@@ -261,6 +269,22 @@ fn name_quota(reply: &mut Reply, quota_bytes: u64) {
             " The keyspace has a quota of {quota_bytes} bytes: delete keys, or raise quota_bytes"
         );
         *text = [&text[..], advice.as_bytes()].concat().into();
+    }
+}
+
+/// Adds the member to the errors of scripts that could not add data. A shard knows no names.
+fn name_full_member(replies: &mut [Reply], member: &str) {
+    for reply in replies {
+        match reply {
+            Reply::Array(replies) => name_full_member(replies, member),
+            Reply::Error(text)
+                if root_error(text).starts_with(ResourceLimit::Disk.reason().as_bytes()) =>
+            {
+                let advice = format!(" Free disk space on {member}, or delete keys");
+                *text = [&text[..], advice.as_bytes()].concat().into();
+            }
+            _ => {}
+        }
     }
 }
 
