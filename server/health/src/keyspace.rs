@@ -222,7 +222,12 @@ impl<'a> Shard<'a> {
             .get(node)
             .is_some_and(|member| member.listed.is_learner || !member.listed.has_started);
         let is_new = is_learner || self.newest.moving_to.iter().any(|name| name == node);
-        (lag > 0 || catching_up.is_some()).then_some(Behind { lag, catching_up, is_new })
+        let is_paused = own.is_some_and(|replica| replica.is_paused);
+        (lag > 0 || catching_up.is_some() || is_paused).then_some(Behind {
+            lag,
+            catching_up,
+            is_new,
+        })
     }
 
     /// The nodes that keep it, each once.
@@ -260,13 +265,17 @@ impl<'a> Shard<'a> {
     }
 }
 
-/// The reports whose leader counts. A node without a replica may remember an old one.
+/// The reports whose leader counts. A node without a replica may remember an old one, and a paused
+/// replica hears none.
 fn witnesses<'a>(cluster: &Cluster<'_>, reports: &Reports<'a>) -> Vec<&'a ShardStatus> {
     let is_connected = |node: &str| cluster.state(node) != NodeState::CutOff;
     let connected =
         || reports.iter().filter(|(node, _)| is_connected(node)).map(|(_, report)| *report);
     let has_replica = connected().any(|report| report.replica.is_some());
-    connected().filter(|report| report.replica.is_some() || !has_replica).collect()
+    let counts = |report: &&ShardStatus| {
+        report.replica.as_ref().map_or(!has_replica, |replica| !replica.is_paused)
+    };
+    connected().filter(counts).collect()
 }
 
 /// How long no node has known a leader that is up.

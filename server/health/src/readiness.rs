@@ -27,7 +27,9 @@ fn lags(
     shard: &ShardStatus,
 ) -> bool {
     let mut members = shard.voters.iter().chain(&shard.outgoing_voters).chain(&shard.learners);
-    if !members.any(|name| *name == own.name) {
+    // A paused replica does not catch up until an operator acts, so nothing waits for it.
+    let is_paused = shard.replica.as_ref().is_some_and(|replica| replica.is_paused);
+    if is_paused || !members.any(|name| *name == own.name) {
         return false;
     }
 

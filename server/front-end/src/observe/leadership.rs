@@ -119,6 +119,7 @@ mod tests {
             caught_up: Vec::new(),
             followers: Vec::new(),
             damage: None,
+            is_paused: false,
             catching_up: Vec::new(),
             recovery: None,
         }

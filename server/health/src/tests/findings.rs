@@ -587,6 +587,19 @@ fn only_one_field_names_a_key() {
 }
 
 #[test]
+fn a_paused_node_reports_its_disk_and_no_missing_leader() {
+    let mut world = World::new(3, &[]);
+    world.node(2).disk.free_bytes = Some(GB / 2);
+    world.replica(2, 0).is_paused = true;
+    let shard = &mut world.node(2).keyspaces[0].shards[0];
+    (shard.leader, shard.leader_for_s) = (None, 60);
+    assert_eq!(world.findings(), "critical disk-full n2");
+
+    world.statuses.retain(|status| status.name == "n2");
+    assert_eq!(world.findings(), "critical disk-full n2");
+}
+
+#[test]
 fn summaries_say_what_all_clients_get() {
     let mut world = World::new(3, &[PLAYERS]);
     (1..=3).for_each(|node| world.node(node).memory.is_full = true);

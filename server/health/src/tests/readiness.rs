@@ -15,6 +15,11 @@ fn lagging(level: &str, change: fn(&mut World)) -> usize {
 }
 
 #[test]
+fn a_node_does_not_wait_for_a_paused_replica() {
+    assert_eq!(lagging("linearizable", |world| world.replica(3, 1).is_paused = true), 0);
+}
+
+#[test]
 fn a_node_waits_for_each_shard_that_works_elsewhere() {
     for level in ["linearizable", "causal"] {
         assert_eq!(lagging(level, |_| {}), 1);

@@ -149,6 +149,7 @@ fn with_leader(
         commit_index: status.commit.0,
         applied_index: status.applied.max(keyspace.local_view().applied().0).0,
         verified_index: status.agreed.0,
+        is_paused: status.is_paused,
         pending_requests: status.pending_requests as u64,
         followers: status.followers.iter().map(follower).collect(),
         ..data(keyspace, shard)

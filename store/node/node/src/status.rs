@@ -78,6 +78,8 @@ pub struct ShardStatus {
     pub followers: Vec<(NodeId, LogIndex)>,
     /// What this replica still needs from others, because its disk was damaged.
     pub damage: Option<Damage>,
+    /// Whether this replica ignores its leader, because its node is full.
+    pub is_paused: bool,
     /// Members that receive a snapshot, or entries from the disk. Only known to the leader.
     pub catching_up: Vec<CatchUp>,
     /// `None` if the shard has no leader.
@@ -108,6 +110,7 @@ impl ShardStatus {
             caught_up: Vec::new(),
             followers: Vec::new(),
             damage: replica.status().is_damaged.then_some(Damage::Entries),
+            is_paused: false,
             catching_up: Vec::new(),
             recovery: None,
         }

@@ -189,6 +189,7 @@ impl Group {
             members,
             followers: self.raft.followers(),
             damage: self.damage(),
+            is_paused: self.is_paused(),
             catching_up: self.raft.catching_up(),
             recovery: Some(self.report()),
         }
