@@ -9,7 +9,6 @@ use quorate_processes::SmallDisk;
 use quorate_redis_oracle::Connection;
 use quorate_resp::Protocol;
 use std::fs;
-use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -88,13 +87,21 @@ async fn what_adds_no_data_is_done_on_a_disk_that_is_almost_full() {
 async fn a_full_minority_pauses_and_resumes_when_it_is_needed() {
     let mut cluster = Cluster::start(&launcher().without_logins().nodes(3));
     assert!(cluster[2].terminate().success());
-    cluster[2].flag("--disk-reserve-bytes", (1_u64 << 60).to_string()).spawn();
-    wait_until("it listens", || TcpStream::connect(cluster[2].addresses.redis_socket()).is_ok());
+    cluster[2].flag("--disk-reserve-bytes", (1_u64 << 60).to_string()).start();
     let send = |cluster: &Cluster, at: usize, line: &str| {
         let mut redis = Connection::open(cluster[at].addresses.redis_socket(), Protocol::Resp2);
         let words: Vec<_> = line.split(' ').map(|word| word.to_owned().into()).collect();
         format!("{:?}", redis.send_request(&words))
     };
+
+    // It serves until it has to store more than its allowance.
+    wait_until("the full node serves", || send(&cluster, 2, "DEL key").contains("Integer"));
+    for _ in 0..2 {
+        let value = "x".repeat(700_000);
+        wait_until("a shard grows", || {
+            send(&cluster, 0, &format!("SET large {value}")).contains("OK")
+        });
+    }
     wait_until("the full node pauses", || send(&cluster, 2, "DEL key").contains("another node"));
 
     cluster.client(&[0], TIMEOUT).put("key", "value").await.unwrap();

@@ -6,6 +6,9 @@
 //! means for each shard. A deleted value stays in the history until it is compacted, so a delete
 //! first needs about as much space as it frees later. Deletes are limited to a part of the
 //! remaining space.
+//!
+//! A pause saves space only if there is something to store. So a node that falls below its reserve
+//! first has a small allowance. In an idle cluster, it stays a replica and serves its clients.
 
 use quorate_node::{Room, Rooms};
 use quorate_types::{NodeId, Time};
@@ -23,6 +26,35 @@ const LOW_DELETE_SHARE: u64 = 8;
 /// Deletes that are not in the files of the tables yet may together be this many times as large as
 /// one.
 const UNFLUSHED_DELETES: u64 = 2;
+/// A node below its reserve may log this much before it pauses.
+const ALLOWANCE_BYTES: u64 = 1 << 20;
+/// It also pauses when this fraction (1/n) of its free space is gone, because snapshots and other
+/// programs do not use the log.
+const ALLOWANCE_SHARE: u64 = 16;
+
+/// What a node may store until it pauses. It gets a new one only after its room was ample.
+struct Allowance {
+    /// It ends when the log has written this much since the start of the node.
+    logged_max_bytes: u64,
+    free_min_bytes: u64,
+    has_ended: bool,
+}
+
+impl Allowance {
+    fn new(free_bytes: u64, logged_bytes: u64) -> Allowance {
+        let share_bytes = free_bytes / ALLOWANCE_SHARE;
+        Allowance {
+            logged_max_bytes: logged_bytes + ALLOWANCE_BYTES,
+            free_min_bytes: free_bytes - share_bytes,
+            has_ended: share_bytes < ALLOWANCE_BYTES,
+        }
+    }
+
+    fn lasts(&mut self, free_bytes: u64, logged_bytes: u64) -> bool {
+        self.has_ended |= logged_bytes >= self.logged_max_bytes || free_bytes < self.free_min_bytes;
+        !self.has_ended
+    }
+}
 
 /// What a node whose room is not ample sends to the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,6 +71,9 @@ pub struct Disks {
     /// disk.
     free_bytes: Option<u64>,
     room: Room,
+    /// What the log has written since the start of this node.
+    logged_bytes: u64,
+    allowance: Option<Allowance>,
     /// The last reports of other members, with their times.
     others: BTreeMap<NodeId, (Time, Report)>,
     silent: BTreeSet<NodeId>,
@@ -56,6 +91,8 @@ impl Disks {
             me,
             free_bytes: None,
             room: Room::Ample,
+            logged_bytes: 0,
+            allowance: None,
             others: BTreeMap::new(),
             silent: BTreeSet::new(),
             unflushed_bytes: 0,
@@ -67,7 +104,24 @@ impl Disks {
     pub fn on_measured(&mut self, free_bytes: Option<u64>, room: Room) {
         self.free_bytes = free_bytes;
         self.room = room;
+
+        if room.is_full() {
+            let free_bytes = free_bytes.unwrap_or(0);
+            let logged_bytes = self.logged_bytes;
+            let allowance = self.allowance.get_or_insert(Allowance::new(free_bytes, logged_bytes));
+            if allowance.lasts(free_bytes, logged_bytes) {
+                self.room = Room::Low;
+            }
+        } else if room == Room::Ample {
+            self.allowance = None;
+        }
+
         self.update_rooms();
+    }
+
+    /// The log has written this much since the start of this node. The next measurement uses that.
+    pub fn on_logged(&mut self, logged_bytes: u64) {
+        self.logged_bytes = logged_bytes;
     }
 
     /// Another member has sent its [`Disks::report`]. Returns whether it has just become full.
@@ -157,6 +211,29 @@ impl Disks {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_node_pauses_once_it_has_used_its_allowance() {
+        let mut disks = Disks::new(NodeId(1));
+        let mut check = |free_mib: u64, logged_kib: u64, measured, expect| {
+            disks.on_logged(logged_kib << 10);
+            disks.on_measured(Some(free_mib << 20), measured);
+            assert_eq!(disks.rooms().of(NodeId(1)), expect, "{free_mib}, {logged_kib}");
+        };
+        check(160, 5_000, Room::Full, Room::Low);
+        check(150, 6_023, Room::Exhausted, Room::Low);
+        check(150, 6_024, Room::Full, Room::Full);
+        check(170, 6_024, Room::Tight, Room::Tight);
+        check(160, 6_024, Room::Full, Room::Full);
+
+        check(400, 6_024, Room::Ample, Room::Ample);
+        check(160, 6_024, Room::Full, Room::Low);
+        check(149, 6_024, Room::Full, Room::Full);
+        check(160, 6_024, Room::Full, Room::Full);
+
+        check(400, 6_024, Room::Ample, Room::Ample);
+        check(15, 6_024, Room::Exhausted, Room::Exhausted);
+    }
 
     #[test]
     fn the_lowest_disk_limits_deletes_while_it_reports_and_does_not_pause() {

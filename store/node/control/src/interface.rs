@@ -7,7 +7,7 @@ use quorate_membership::{Capacity, ClusterMetadata, JobId, Member, MemberCommand
 use quorate_node::declaration::{ChangeRefusal, DEFAULT_GROUP, Declarations, Keyspace};
 use quorate_node::forced_recovery::{GroupReport, Order};
 use quorate_node::shard_policy::Observation;
-use quorate_node::{Quorum, Rooms};
+use quorate_node::{Quorum, Room, Rooms};
 use quorate_redis_data::transfer::{TransferRequest, TransferResponse};
 use quorate_types::{GroupId, NodeId, RequestFailure, bug};
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,8 +131,12 @@ impl Cluster<'_> {
     }
 
     pub(crate) fn is_paused(&self, id: NodeId) -> bool {
-        // A pause lasts as long as the mark: until the room is ample.
-        let is_full = self.rooms.of(id).is_full() || self.metadata.full.contains(&id);
+        let is_full = match self.rooms.of(id) {
+            Room::Ample | Room::Low => false,
+            // A pause lasts as long as the mark: until the room is ample.
+            Room::Tight => self.metadata.full.contains(&id),
+            Room::Full | Room::Exhausted => true,
+        };
         let can_do_without = |replicas| self.rooms.has_ample_quorum(&replicas);
         is_full && self.metadata.configuration(DEFAULT_GROUP).is_some_and(can_do_without)
     }

@@ -9,7 +9,7 @@
 //! knows no sizes, so it does not depend on the kind of resource.
 //!
 //! **Invariant:** a node without a replica has no say, not even the one that got the request. A
-//! shard grows only while all its full replicas pause.
+//! shard grows only while all its full replicas pause, or are [about to](Room::Low).
 //!
 //! Source: ADR 68.
 
@@ -31,6 +31,8 @@ pub enum Room {
     Ample,
     /// Little more than its reserve. It is not full, but cannot stand in for a replica that is.
     Tight,
+    /// Less than its reserve, but it has stored almost nothing since then. It does not pause yet.
+    Low,
     /// Less than its reserve.
     Full,
     /// So little that it cannot catch up either.
@@ -43,6 +45,7 @@ layout! {
         2 = Tight,
         3 = Full,
         4 = Exhausted,
+        5 = Low,
     }
 }
 
@@ -64,7 +67,7 @@ impl Room {
     /// Whether less than the reserve is free.
     #[must_use]
     pub fn is_full(self) -> bool {
-        self >= Room::Full
+        self >= Room::Low
     }
 }
 
@@ -118,7 +121,7 @@ impl Rooms {
     /// Whether a Raft group with these replicas continues without this one.
     #[must_use]
     pub fn pauses(&self, replicas: &Configuration, id: NodeId) -> bool {
-        self.of(id).is_full() && replicas.contains(id) && self.has_ample_quorum(replicas)
+        self.of(id) >= Room::Full && replicas.contains(id) && self.has_ample_quorum(replicas)
     }
 
     /// Whether a Raft group with these replicas can do without its full ones.

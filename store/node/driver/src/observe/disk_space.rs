@@ -94,6 +94,11 @@ impl DiskSpace {
         retention_limits(&self.options, *self.free.hold(), log_len_bytes, tables_len_bytes)
     }
 
+    /// As [`Disks::on_logged`].
+    pub fn on_logged(&self, logged_bytes: u64) {
+        self.disks(|disks| disks.on_logged(logged_bytes));
+    }
+
     /// Measures the free space, and logs if the disk has become low or is no longer low.
     pub fn check(&self) {
         let Some(data_dir) = &self.data_dir else { return };

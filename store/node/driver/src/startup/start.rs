@@ -37,6 +37,7 @@ use quorate_recovery::{CatalogFollower, CatalogUpdate, Log, OpenError, Opened};
 use quorate_storage::{Disk, History, RealDisk, WalReader};
 use quorate_types::{DirectoryId, Lock, Rng};
 use std::net::{SocketAddr, TcpListener};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -167,7 +168,7 @@ fn start_as(
     }
 
     let shared = Arc::new(NodeShared::new(&config, own.me, clock, &mut seeds));
-    shared.has_crashed.store(crash_recovery.has_crashed, std::sync::atomic::Ordering::Relaxed);
+    shared.has_crashed.store(crash_recovery.has_crashed, Ordering::Relaxed);
     if let Some(engine) = engine {
         let _ = shared.integrity.engine.set(engine);
     }
@@ -423,6 +424,7 @@ impl Running {
             self.threads.spawn("disk", move || {
                 while stopped.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     shared.disk_space.adjust_ballast();
+                    shared.disk_space.on_logged(shared.log_written_bytes.load(Ordering::Relaxed));
                     shared.disk_space.check();
                 }
             })?;

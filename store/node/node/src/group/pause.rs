@@ -43,7 +43,7 @@ impl Pause {
         self.is_spared = match self.room {
             Room::Ample => false,
             // Without this margin, the first entries after a pause would begin the next one.
-            Room::Tight => self.is_spared && rooms.has_ample_quorum(replicas),
+            Room::Tight | Room::Low => self.is_spared && rooms.has_ample_quorum(replicas),
             Room::Full | Room::Exhausted => rooms.pauses(replicas, raft.id()),
         };
         bug!(FULL_REPLICA_NEVER_PAUSES, self.is_spared = false);
@@ -103,7 +103,7 @@ fn is_for_catching_up(body: &Body) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::Room::{Ample, Exhausted, Full, Tight};
+    use crate::Room::{Ample, Exhausted, Full, Low, Tight};
     use crate::{Effect, Group, Input, PeerMessage, Room, Rooms};
     use quorate_consensus::raft::{
         Body, Config, Configuration, Entry, Message, Payload, Raft, Restored, SnapshotMeta,
@@ -157,6 +157,7 @@ mod tests {
             assert_eq!(takes_entry(&mut group, 0), expect, "{rooms:?}");
         };
         check([Tight, Ample, Ample], true);
+        check([Low, Ample, Ample], true);
         check([Full, Ample, Ample], false);
         check([Tight, Ample, Ample], false);
         check([Ample, Ample, Ample], true);

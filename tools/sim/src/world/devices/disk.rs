@@ -19,6 +19,8 @@ const ASTRAY_EVIDENCE: u64 = 3;
 /// The alignment of the batches in the log, and the size of a small one.
 const BLOCK_BYTES: usize = 4096;
 const USED_BYTES: u64 = 100;
+/// The free space of a low disk.
+const LOW_FREE_BYTES: u64 = 200 << 20;
 
 pub struct HostDisk {
     /// Everything except the tables.
@@ -108,6 +110,12 @@ impl HostDisk {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.full > 0
+    }
+
+    /// `None` while there is plenty.
+    #[must_use]
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.room().is_full().then_some(if self.is_full() { 0 } else { LOW_FREE_BYTES })
     }
 
     #[must_use]

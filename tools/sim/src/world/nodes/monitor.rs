@@ -9,6 +9,10 @@ use quorate_redis_data::UnixMs;
 use quorate_types::{NodeId, Time};
 use std::time::Duration;
 
+/// Simulated entries are small. So for the allowance of a full node, its log writes a byte in this
+/// time.
+const LOGGED_BYTE_NS: u64 = 200;
+
 impl World {
     pub(crate) fn new_monitor(&mut self, id: NodeId) -> Monitor {
         let settings = &self.env.scenario.settings;
@@ -28,8 +32,10 @@ impl World {
 
     pub(crate) fn poll_monitor(&mut self, id: NodeId) {
         let connections = self.connections(id);
+        let logged_bytes = self.env.now().0 / LOGGED_BYTE_NS;
         let (running, disk) = self.hosts[&id].up_with_disk();
-        running.monitor.disks_mut().on_measured(None, disk.room());
+        running.monitor.disks_mut().on_logged(logged_bytes);
+        running.monitor.disks_mut().on_measured(disk.free_bytes(), disk.room());
         let metadata = running.known.list().clone();
         self.step_monitor(id, |monitor, now, unix, out| {
             monitor.poll(now, unix, &metadata, &connections, out);
