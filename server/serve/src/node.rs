@@ -4,7 +4,7 @@ use crate::limits::LimitArgs;
 use crate::listening::{Endpoints, ListenArgs, reachable};
 use crate::maintenance::MaintenanceArgs;
 use crate::open_files::OpenFiles;
-use crate::ready::{announce, notify_systemd};
+use crate::ready::{announce, notify_systemd, unless_paused};
 use crate::redis_port::RedisArgs;
 use crate::server_auth::ServerAuthArgs;
 use crate::server_tls::ServerTlsArgs;
@@ -422,7 +422,7 @@ fn open_ports(
         // A new cluster gets its keyspaces from its first leader.
         let _ = node.generations().wait_for(|_| node.declarations().version() > 0).await;
     };
-    announce(status, opening, line, has_caught_up)
+    unless_paused(status.clone(), announce(status, opening, line, has_caught_up))
 }
 
 /// The parts of a node's configuration that other commands need.

@@ -47,6 +47,24 @@ pub(crate) async fn announce(
     }
 }
 
+/// Runs `announcement`, but ends the start of the service early if the node pauses. It is not ready
+/// then, and it stays so until an operator makes room.
+pub(crate) async fn unless_paused(
+    mut status: watch::Receiver<ShardStatus>,
+    announcement: impl Future<Output = ()>,
+) {
+    let pause = async {
+        if status.wait_for(|status| status.is_paused).await.is_ok() {
+            notify_systemd("READY=1\nSTATUS=paused, because its disk is full");
+        }
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        () = announcement => {}
+        () = pause => {}
+    }
+}
+
 /// Waits for a leader. Returns false if the node stops before.
 async fn has_leader(status: &mut watch::Receiver<ShardStatus>) -> bool {
     status.wait_for(|status| status.leader.is_some()).await.is_ok()

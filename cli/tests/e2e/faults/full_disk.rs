@@ -9,6 +9,7 @@ use quorate_processes::SmallDisk;
 use quorate_redis_oracle::Connection;
 use quorate_resp::Protocol;
 use std::fs;
+use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -119,6 +120,32 @@ async fn a_full_minority_pauses_and_resumes_when_it_is_needed() {
     let refused = cluster.client(&[0], TIMEOUT).put("key", "other").await.unwrap_err().to_string();
     assert!(refused.contains("space exceeded: free disk space on n3"), "{refused}");
     assert_eq!(cluster.client(&[0], TIMEOUT).delete("key").await.unwrap().deleted, 1);
+}
+
+#[test]
+fn the_start_of_a_service_ends_when_its_node_pauses() {
+    if !SmallDisk::is_possible_or_skip() {
+        return;
+    }
+    let sizes = ["--disk-reserve-bytes", "33554432", "--segment-bytes", "1048576"];
+    let mut cluster =
+        Cluster::start(&launcher().without_logins().nodes(3).small_disks(64 << 20).flags(&sizes));
+    let node = &mut cluster[2];
+    assert!(node.terminate().success());
+    // With so little space, it pauses at once.
+    node.disk().occupy(50 << 20);
+
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    node.wrap(Command::new("env").arg(format!("NOTIFY_SOCKET={}", path.display())));
+    node.spawn();
+
+    let mut received = [0; 64];
+    while !received.starts_with(b"READY=1") {
+        socket.recv(&mut received).expect("the start ends");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
