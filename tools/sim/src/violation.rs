@@ -88,6 +88,8 @@ quorate_types::named! {
         /// Merges shrink the table files to twice the size of their rows, and they finish on a full
         /// disk.
         DiskSpace = "the disk follows the data, also when it is full",
+        /// Tombstones and expired values wait in the tables while a leaderless replica is away.
+        Memory = "what is kept for an absent replica is bounded in memory",
         /// An assertion in a core.
         Assertion = "no assertion of a core fails",
         /// A node with an undamaged disk starts.

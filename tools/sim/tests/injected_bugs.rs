@@ -425,17 +425,19 @@ const STAGED: [Bug; 6] = [
     bugs::MEMORY_UNRECORDED,
 ];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do
-/// not authenticate. Four by `quorate-crdt`, because simulated runs are too short to read many
+/// not authenticate. Six by `quorate-crdt`, because simulated runs are too short to read many
 /// rows. The next one by `quorate-redis-data`, seven by `quorate-node`, two by `quorate-consensus`,
 /// two by `quorate-control`, then by `quorate-leaderless`, and from `LateResponseSaved` on by the
 /// services.
-const ELSEWHERE: [Bug; 36] = [
+const ELSEWHERE: [Bug; 38] = [
     bugs::NESTED_TXN_UNCHECKED,
     bugs::OLD_PERMISSIONS_ACCEPTED,
     bugs::LATE_WRITE_UNREAD,
     bugs::RELEASED_IS_OLDER,
     bugs::EXPIRY_DELETES_UNSEEN,
     bugs::RELEASED_BEFORE_SAVED,
+    bugs::SPILLED_TOMBSTONE_UNREAD,
+    bugs::FLUSH_SKIPS_SPILLED,
     bugs::LOCKED_KEY_EXPIRES,
     bugs::WATCH_OUTLIVES_LEADER,
     bugs::READ_WAITS_FOR_DELETED_COPY,

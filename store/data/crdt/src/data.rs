@@ -2,8 +2,8 @@
 
 use crate::codec;
 use crate::delta::{Delta, Key, RegisterId};
-use crate::registers::{CACHE_MAX_BYTES, Registers};
-use crate::rows::{self, STATE};
+use crate::registers::{CACHE_MAX_BYTES, Obsolete, Registers};
+use crate::rows;
 use crate::scripts::Scripts;
 use crate::show;
 use crate::stamp::Stamp;
@@ -19,11 +19,10 @@ use quorate_redis_data::{
 };
 use quorate_redis_data::{HashSeed, transfer};
 use quorate_resp::Reply;
-use quorate_table::{Batch, Direction, Read, TableError};
+use quorate_table::{Batch, Read, TableError};
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, Dot, HybridClock, Rng, StateHash, Timestamp, VersionVector, bug};
 use std::collections::VecDeque;
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// Shorter replies need so little memory that they are not checked against the node's limit.
@@ -34,7 +33,7 @@ const ARGUMENT_BYTES: usize = 400;
 /// Cached merge state may use this part of a quota. A replica cannot refuse the updates of others,
 /// and learns later than their writer that they are stable.
 const QUOTA_PER_CACHED_BYTE: u64 = 8;
-/// How much deletes may add beyond a quota.
+/// How much deletes may add beyond a quota, until their tombstones are stable or spilled.
 const TOMBSTONES_MAX_BYTES: u64 = 16 << 20;
 /// The same in a cache, where most writes evict a key.
 const CACHE_TOMBSTONES_MAX_BYTES: u64 = 256 << 20;
@@ -91,11 +90,7 @@ impl DecodedUpdate {
 
     /// The keys that it changes, some of them several times.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.deltas.iter().filter_map(|delta| match delta {
-            Delta::Flushed { .. } => None,
-            Delta::Deleted { key, .. } => Some(&*key.name),
-            Delta::Register { id, .. } => Some(&*id.key.name),
-        })
+        self.deltas.iter().filter_map(Delta::key).map(|key| &*key.name)
     }
 }
 
@@ -115,8 +110,11 @@ pub struct MergedData {
     /// The number of keys that this replica has evicted.
     evicted: u64,
     /// Evicted keys that keep their time to live until the eviction is stable, because a concurrent
-    /// write would need it. After a restart, it stays until it is over.
+    /// write would need it. After a restart, it can stay until it is over.
     expiring: VecDeque<(Stamp, Key)>,
+    /// The last key in the rows that were merged since the last spill. The next rows can have more
+    /// of its elements, and would load all earlier ones again.
+    unfinished: Option<Key>,
     /// The size up to which clients of this replica can add data.
     quota_bytes: Option<u64>,
     /// See [`MergedData::set_cache_limit`].
@@ -162,6 +160,7 @@ impl MergedData {
             terms: Terms::of(level),
             scripts: Scripts::default(),
             expiring: VecDeque::new(),
+            unfinished: None,
             evicted: 0,
             quota_bytes: None,
             cache_max_bytes: CACHE_MAX_BYTES,
@@ -184,11 +183,8 @@ impl MergedData {
         hash_seed: HashSeed,
     ) -> Result<MergedData, TableError> {
         let mut data = MergedData::with_seed(databases, level, hash_seed);
-        let mut from: Bound<&[u8]> = Bound::Unbounded;
-        bug!(LATE_WRITE_UNREAD, from = Bound::Included(&[codec::REGISTER]));
-        for row in tables.range(STATE, (from, Bound::Unbounded), Direction::Forward) {
-            data.restore_rows(&row?.1)?;
-        }
+        let newest = data.registers.open(tables)?;
+        data.observe(newest);
         Ok(data)
     }
 
@@ -223,6 +219,82 @@ impl MergedData {
     /// cache limit.
     pub fn release(&mut self) {
         self.registers.release();
+    }
+
+    /// Whether [`MergedData::spill`] has something to do.
+    #[must_use]
+    pub fn can_spill(&self, unix_ms: i64) -> bool {
+        self.exceeds_cache_limit() || !self.dataset().due(UnixMs(unix_ms), 1).is_empty()
+    }
+
+    /// Whether the merge state in memory exceeds the [limit](MergedData::set_cache_limit).
+    fn exceeds_cache_limit(&self) -> bool {
+        let expiring_bytes = self.expiring.len() * size_of::<(Stamp, Key)>();
+        self.registers.merge_state_bytes() + expiring_bytes > self.registers.cache_limit()
+    }
+
+    /// Leaves expired values to the tables, and all merge state if it exceeds the cache limit.
+    /// Merging gives the same results, but reads rows until [`MergedData::sweep`] has removed them.
+    /// So call this only while updates take long to become stable.
+    ///
+    /// # Panics
+    /// If changed rows are not [staged](MergedData::stage).
+    pub fn spill(&mut self, unix_ms: i64) {
+        let unfinished = self.unfinished.take();
+        self.registers.spill_expired(unix_ms, unfinished.as_ref());
+
+        if self.exceeds_cache_limit() {
+            self.registers.spill_cache();
+            // The sweep finds these times to live.
+            self.expiring = VecDeque::new();
+        }
+    }
+
+    /// Shows the spilled values again that have not expired at this time. Call this whenever the
+    /// clock may have gone back, also after a start. Otherwise, it costs nothing.
+    ///
+    /// # Errors
+    /// [`TableError`] if a row cannot be read.
+    pub fn load_unexpired(&mut self, tables: &dyn Read, unix_ms: i64) -> Result<(), TableError> {
+        self.registers.load_unexpired(tables, unix_ms)
+    }
+
+    /// Does for the next few spilled rows what [`MergedData::forget`] and
+    /// [`MergedData::delete_expired`] do in memory. After the last row, it begins again. Each
+    /// replica must call this, but one is enough to pass `before_ms`.
+    ///
+    /// # Errors
+    /// [`TableError`] if a row cannot be read.
+    pub fn sweep(
+        &mut self,
+        tables: &dyn Read,
+        dot: Dot,
+        unix_ms: i64,
+        before_ms: Option<i64>,
+    ) -> Result<Option<Update>, TableError> {
+        let before_ms = before_ms.map_or(i64::MIN, |before_ms| before_ms.min(unix_ms));
+        let Obsolete { expired, unused } = self.registers.sweep(tables, before_ms)?;
+
+        let mut update = self.begin(tables, dot, unix_ms);
+        for id in unused {
+            update.remove_register(&mut self.registers, id)?;
+        }
+        for key in expired {
+            self.expire(key, &mut update)?;
+        }
+        Ok(self.end(update))
+    }
+
+    /// Whether the last [`MergedData::sweep`] has ended before the last row.
+    #[must_use]
+    pub fn is_sweeping(&self) -> bool {
+        self.registers.is_sweeping()
+    }
+
+    /// The limit that follows from [`MergedData::set_cache_limit`] and the quota.
+    #[must_use]
+    pub fn cache_limit(&self) -> usize {
+        self.registers.cache_limit()
     }
 
     /// Sets how much memory the merge state of unstable elements may keep after their rows are
@@ -382,7 +454,7 @@ impl MergedData {
         self.registers.dataset_mut().set_eviction(limit.filter(|limit| limit.policy.evicts()));
     }
 
-    /// Whether merge state takes much of the quota. Only [`MergedData::forget`] frees its
+    /// Whether merge state takes much of the quota. [`MergedData::forget`] frees its
     /// tombstones.
     #[must_use]
     pub fn must_forget(&self) -> bool {
@@ -428,6 +500,7 @@ impl MergedData {
             && self.expiring.front().is_some_and(|(at, _)| self.registers.state().is_stable(*at))
         {
             let (_, key) = self.expiring.pop_front().expect("it was there");
+            self.registers.load_expired(update.tables(), &key)?;
             if self.dataset().get(key.database, &key.name).is_none() {
                 update.remove_seen(&mut self.registers, key, false)?;
             }
@@ -573,14 +646,20 @@ impl MergedData {
         let mut update = self.begin(tables, dot, unix_ms);
         for _ in 0..limit {
             let Some(key) = self.registers.expired(before_ms.min(unix_ms)) else { break };
-            if self.dataset().get(key.database, &key.name).is_some() {
-                self.dataset().count_expired();
-            }
-            let change = Change::Expire { key: Bytes::copy_from_slice(&key.name) };
-            self.registers.dataset_mut().notify(None, &[Effect { database: key.database, change }]);
-            update.write(&mut self.registers, Write::Expire { key })?;
+            self.expire(key, &mut update)?;
         }
         Ok(self.end(update))
+    }
+
+    fn expire(&mut self, key: Key, update: &mut UpdateBuilder<'_>) -> Result<(), TableError> {
+        self.registers.load_expired(update.tables(), &key)?;
+        if self.dataset().get(key.database, &key.name).is_some() {
+            self.dataset().count_expired();
+        }
+
+        let change = Change::Expire { key: Bytes::copy_from_slice(&key.name) };
+        self.registers.dataset_mut().notify(None, &[Effect { database: key.database, change }]);
+        update.write(&mut self.registers, Write::Expire { key })
     }
 
     /// Merges an update of another replica. After a restart, also merges this replica's own
@@ -618,6 +697,7 @@ impl MergedData {
     /// [`TableError`] if they are damaged, or a row of this replica cannot be read.
     pub fn merge_rows(&mut self, tables: &dyn Read, rows: &Bytes) -> Result<(), TableError> {
         let deltas = self.decode_rows(rows)?;
+        self.unfinished = deltas.last().and_then(Delta::key).cloned();
         self.merge_deltas(tables, deltas)
     }
 
@@ -648,6 +728,7 @@ impl MergedData {
             registers: self.registers.emptied(),
             scripts: Scripts::default(),
             expiring: VecDeque::new(),
+            unfinished: None,
             published: Vec::new(),
             watch_epoch: None,
             ..*self
@@ -718,16 +799,16 @@ impl MergedData {
         self.dataset().memory_bytes() + self.registers.merge_state_bytes() as u64
     }
 
-    /// The number of registers, including tombstones.
+    /// The number of registers, including tombstones and spilled rows.
     #[must_use]
     pub fn registers(&self) -> usize {
         self.registers.len()
     }
 
-    /// The number of tombstones. Some can be counted twice.
+    /// The number of tombstones and spilled rows. Some can be counted twice.
     #[must_use]
     pub fn tombstones(&self) -> usize {
-        self.registers.state().tombstones()
+        self.registers.state().tombstones() + self.registers.spilled()
     }
 
     /// A hash of everything that clients see. Replicas that have the same updates have the same
@@ -763,6 +844,14 @@ impl MergedData {
         is_in_transaction: bool,
         update: &mut UpdateBuilder<'_>,
     ) -> Result<Reply, TableError> {
+        // The command must find an expired value, to remove it before a new one takes its place.
+        if self.registers.spilled() > 0 {
+            for name in command.keys() {
+                self.registers
+                    .load_expired(update.tables(), &Key::new(command.database(), name))?;
+            }
+        }
+
         let by_name = match removal_by_name(self.dataset(), now, command).transpose() {
             Ok(by_name) => by_name,
             Err(refusal) => return Ok(refusal),
@@ -789,6 +878,12 @@ impl MergedData {
 
         let has_increment = writes.iter().any(|write| matches!(write, Write::Add { .. }));
         for write in writes {
+            // A leaderboard also writes to keys that its command does not name.
+            if let Some(key) = write.extended_key()
+                && self.registers.load_expired(update.tables(), key)?
+            {
+                update.write(&mut self.registers, Write::RemoveSeen { key: key.clone() })?;
+            }
             update.write(&mut self.registers, write)?;
         }
 

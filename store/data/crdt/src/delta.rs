@@ -178,6 +178,24 @@ pub enum DeltaId {
 }
 
 impl Delta {
+    pub fn id(&self) -> DeltaId {
+        match self {
+            Delta::Flushed { database, .. } => DeltaId::Flushed(*database),
+            Delta::Deleted { key, .. } => DeltaId::Deleted(key.clone()),
+            Delta::Register { id, .. } => DeltaId::Register(id.clone()),
+        }
+    }
+
+    /// `None` if it concerns a whole database.
+    pub fn key(&self) -> Option<&Key> {
+        match self {
+            Delta::Flushed { .. } => None,
+            Delta::Deleted { key, .. } | Delta::Register { id: RegisterId { key, .. }, .. } => {
+                Some(key)
+            }
+        }
+    }
+
     pub fn database(&self) -> u16 {
         match self {
             Delta::Flushed { database, .. } => *database,

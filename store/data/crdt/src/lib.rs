@@ -34,8 +34,9 @@
 //!
 //! **Invariant:** after each call, the dataset shows exactly what the registers contain.
 //!
-//! **Limit:** tombstones stay in memory until every replica has them. So do all changed registers
-//! until their rows are written, at about 400 bytes each.
+//! **Limit:** changed registers and tombstones stay in memory until their rows are written, at
+//! about 400 bytes each. Tombstones and expired values leave it only by [`MergedData::spill`], or
+//! when every replica has them.
 //!
 //! Sources: Shapiro et al., "A comprehensive study of convergent and commutative replicated data
 //! types" (2011); Almeida, Shoker, Baquero, "Delta state replicated data types" (2018).

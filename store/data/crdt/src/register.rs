@@ -107,6 +107,11 @@ impl Register {
         }
     }
 
+    /// Whether it has a value that clients can see.
+    pub fn is_visible(&self) -> bool {
+        self.value != Value::Absent || self.live_shares().next().is_some()
+    }
+
     pub fn live_shares(&self) -> impl Iterator<Item = &ReplicaIncrements> {
         self.shares.iter().filter(|share| share.removed_at().is_none())
     }

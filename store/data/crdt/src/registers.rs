@@ -6,10 +6,18 @@
 //! registers replaces or deletes them whatever their stamps are. Only other deltas read rows:
 //! increments, and writes that are concurrent with released ones (ADR 43).
 //!
+//! Tombstones and expired values must stay until every replica has responded, which can take days.
+//! So they can be *spilled*: then only their rows have them. While any row is spilled, a delta
+//! first loads the rows of its key that it depends on. A sweep finds the others (ADR 70).
+//!
 //! **Invariant:** a register is released if and only if the dataset shows it and the state lacks
 //! it. Then its row is up to date, and no part of it is newer than `released_upto`.
 //!
-//! **Invariant:** the result of merging does not depend on which registers are released.
+//! **Invariant:** a row is spilled if and only if neither the dataset nor the state has its delta,
+//! and it is not about to be deleted. A value is spilled as a whole, with its expiry. A spilled
+//! tombstone can be older than that of its key or database, but no other spilled row can.
+//!
+//! **Invariant:** the result of merging does not depend on what is released or spilled.
 
 use crate::codec::{self, Encoder};
 use crate::delta::{Deleted, Delta, DeltaId, Key, Kind, Part, RegisterId};
@@ -22,11 +30,26 @@ use crate::value::Value;
 use quorate_redis_data::{Change, Dataset, Effect, HashSeed, UnixMs};
 use quorate_table::{Batch, Direction, Read, TableError};
 use quorate_types::{Bytes, StateHash, VersionVector, bug};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 /// The default of [`Registers::set_cache_limit`].
 pub const CACHE_MAX_BYTES: usize = 16 << 20;
+/// The maximum number of expired keys that are spilled at a time, because clients wait meanwhile.
+const SPILLED_KEYS_MAX: usize = 50_000;
+/// One step of a sweep ends after this many rows, or at this size.
+const SWEPT_ROWS_MAX: usize = 2_500;
+const SWEPT_LEN_MAX_BYTES: usize = 2 << 20;
+/// Up to this many tombstones are cached at a start. So most starts are not followed by a sweep.
+const OPENED_TOMBSTONES_MAX: usize = 10_000;
+
+/// Spilled data that only an update can remove, because all replicas show it.
+#[derive(Default, Debug)]
+pub struct Obsolete {
+    pub expired: Vec<Key>,
+    /// Times to live whose elements are gone on all replicas.
+    pub unused: Vec<RegisterId>,
+}
 
 /// A cached register whose row was up to date at one time.
 #[derive(Clone, Debug)]
@@ -49,7 +72,17 @@ pub struct Registers {
     saved_bytes: usize,
     cache_max_bytes: usize,
     /// The keys of rows to delete, besides those that the state knows.
-    deleted_rows: Vec<Bytes>,
+    deleted_rows: BTreeSet<Bytes>,
+    /// The number of spilled rows.
+    spilled: usize,
+    /// Each spilled value has expired before this time.
+    expired_before_ms: i64,
+    /// That time, as the tables have it.
+    staged_before_ms: i64,
+    /// The key of the last [`Registers::load_key`], unless rows were spilled since.
+    loaded: Option<Key>,
+    /// The row at which the sweep continues.
+    sweep_from: Option<Bytes>,
 }
 
 impl Registers {
@@ -63,7 +96,12 @@ impl Registers {
             saved: VecDeque::new(),
             saved_bytes: 0,
             cache_max_bytes: CACHE_MAX_BYTES,
-            deleted_rows: Vec::new(),
+            deleted_rows: BTreeSet::new(),
+            spilled: 0,
+            expired_before_ms: i64::MIN,
+            staged_before_ms: i64::MIN,
+            loaded: None,
+            sweep_from: None,
         }
     }
 
@@ -80,6 +118,10 @@ impl Registers {
 
     pub fn set_cache_limit(&mut self, len_bytes: usize) {
         self.cache_max_bytes = len_bytes;
+    }
+
+    pub fn cache_limit(&self) -> usize {
+        self.cache_max_bytes
     }
 
     pub fn dataset(&self) -> &Dataset {
@@ -99,9 +141,14 @@ impl Registers {
         self.hash
     }
 
-    /// The number of registers, including tombstones.
+    /// The number of registers, including tombstones and spilled rows.
     pub fn len(&self) -> usize {
-        self.state.len() + self.released
+        self.state.len() + self.released + self.spilled
+    }
+
+    /// The number of spilled rows.
+    pub fn spilled(&self) -> usize {
+        self.spilled
     }
 
     /// About how much memory is needed besides the dataset. This is cheap.
@@ -109,7 +156,7 @@ impl Registers {
         self.state.memory_bytes() + self.saved.capacity() * size_of::<Saved>()
     }
 
-    /// The value of a register. This reads no row.
+    /// The value of a register whose key is not spilled. This reads no row.
     pub fn value(&self, id: &RegisterId) -> Value {
         self.state
             .register(id)
@@ -124,17 +171,19 @@ impl Registers {
         tables: &dyn Read,
         id: &RegisterId,
     ) -> Result<Option<&Register>, TableError> {
+        self.load_spilled(tables, id)?;
         self.load(tables, id)?;
         Ok(self.state.register(id))
     }
 
-    /// Calls `each` with all registers of a key.
+    /// Calls `each` with all registers of a key. It can leave out tombstones.
     pub fn for_each_of(
         &mut self,
         tables: &dyn Read,
         key: &Key,
         mut each: impl FnMut(&RegisterId, &Register),
     ) -> Result<(), TableError> {
+        self.load_key(tables, key)?;
         match show::kind(&self.dataset, key) {
             Some(Kind::String) => {
                 self.load(tables, &RegisterId::string(key.clone()))?;
@@ -174,20 +223,38 @@ impl Registers {
         tables: &dyn Read,
         mut delta: Delta,
     ) -> Result<Vec<Changed>, TableError> {
+        let mut flushed = None;
         match &mut delta {
-            Delta::Flushed { database, upto } => self.flush_released(tables, *database, *upto)?,
+            Delta::Flushed { database, upto } => {
+                flushed = (*upto > self.state.flushed_upto(*database)).then_some(*database);
+                self.flush_released(tables, *database, *upto)?;
+            }
             Delta::Deleted { key, upto } => {
+                self.load_key(tables, key)?;
                 // Increments repeat tombstones. Those that are stable have nothing left to delete.
                 *upto = upto
                     .map(|stamp| if self.state.is_stable(stamp) { Stamp::NEVER } else { stamp });
                 self.delete_released(tables, key, upto)?;
             }
-            Delta::Register { id, register } => self.prepare_write(tables, id, register)?,
+            Delta::Register { id, register } => {
+                self.load_spilled(tables, id)?;
+                self.prepare_write(tables, id, register)?;
+            }
         }
+
+        let changed = self.merge_cached(delta);
+        if let Some(database) = flushed {
+            self.flush_spilled(tables, database)?;
+        }
+        Ok(changed)
+    }
+
+    /// Merges a delta into the state, and shows the result.
+    fn merge_cached(&mut self, delta: Delta) -> Vec<Changed> {
         let mut changed = Vec::new();
         self.state.merge(delta, &mut changed);
         changed.iter().for_each(|changed| self.show(&changed.id, &changed.before, &changed.after));
-        Ok(changed)
+        changed
     }
 
     /// Whether a write is newer than all released registers.
@@ -251,6 +318,8 @@ impl Registers {
             self.delete_all_released(key);
             Ok(())
         } else {
+            // The dataset loses the expiry together with the last element, which can be cached.
+            self.load(tables, &RegisterId::expiry(key.clone(), kind))?;
             self.delete_old_rows(tables, codec::key_prefix(key, kind), stamp, |id| id.key == *key)
         }
     }
@@ -266,6 +335,10 @@ impl Registers {
             return Ok(());
         }
         if !self.is_newest(upto) {
+            // The dataset loses an expiry together with the last element, which can be cached.
+            for (id, _) in self.state.visible().collect::<Vec<_>>() {
+                self.load(tables, &RegisterId::expiry(id.key, id.kind))?;
+            }
             return self.delete_old_rows(tables, codec::database_prefix(database), upto, |_| true);
         }
         let keys =
@@ -318,7 +391,7 @@ impl Registers {
     fn delete_one(&mut self, id: RegisterId, value: &Value) {
         self.released -= 1;
         self.show(&id, value, &Value::Absent);
-        self.deleted_rows.push(row_key(&DeltaId::Register(id), &mut Vec::new()));
+        self.deleted_rows.insert(row_key(&DeltaId::Register(id), &mut Vec::new()));
     }
 
     /// `None` unless the register is released.
@@ -351,6 +424,297 @@ impl Registers {
         }
     }
 
+    /// Whether the row with this name is spilled, if it exists.
+    fn is_spilled(&self, id: &DeltaId) -> bool {
+        let is_shown =
+            || matches!(id, DeltaId::Register(id) if show::value(&self.dataset, id).is_some());
+        let is_deleted = || {
+            !self.deleted_rows.is_empty()
+                && self.deleted_rows.contains(&row_key(id, &mut Vec::new()))
+        };
+        self.spilled > 0 && !self.state.knows(id) && !is_shown() && !is_deleted()
+    }
+
+    /// The delta with this name, if it is spilled.
+    fn read_spilled(&self, tables: &dyn Read, id: &DeltaId) -> Result<Option<Delta>, TableError> {
+        if self.is_spilled(id) { rows::get(tables, id) } else { Ok(None) }
+    }
+
+    /// Puts the spilled value of a key back into the dataset. Returns whether there was one.
+    pub fn load_expired(&mut self, tables: &dyn Read, key: &Key) -> Result<bool, TableError> {
+        if self.spilled == 0 || show::kind(&self.dataset, key).is_some() {
+            return Ok(false);
+        }
+        self.load_key(tables, key)?;
+        Ok(show::kind(&self.dataset, key).is_some())
+    }
+
+    /// Loads the spilled rows that a write to this register depends on.
+    fn load_spilled(&mut self, tables: &dyn Read, id: &RegisterId) -> Result<(), TableError> {
+        if self.spilled == 0 {
+            return Ok(());
+        }
+        self.load_key(tables, &id.key)?;
+        bug!(SPILLED_TOMBSTONE_UNREAD, return Ok(()));
+        self.load_row(tables, id)
+    }
+
+    /// Loads the spilled rows of a key, except the tombstones of its elements. A collection can
+    /// have any number of these.
+    fn load_key(&mut self, tables: &dyn Read, key: &Key) -> Result<(), TableError> {
+        if self.spilled == 0 || self.loaded.as_ref() == Some(key) {
+            return Ok(());
+        }
+        self.loaded = Some(key.clone());
+
+        if let Some(Delta::Deleted { key, upto }) =
+            self.read_spilled(tables, &DeltaId::Deleted(key.clone()))?
+        {
+            self.spilled -= 1;
+            self.state.load_deleted(key, &upto);
+        }
+
+        // A string comes first, because it can imply a tombstone for the other types.
+        for kind in Kind::ALL {
+            let id = DeltaId::Register(RegisterId::expiry(key.clone(), kind));
+            let Some(Delta::Register { id, register }) = self.read_spilled(tables, &id)? else {
+                continue;
+            };
+            let may_have_value = self.may_have_spilled_value(&register);
+            self.unspill(tables, id, register)?;
+            if may_have_value {
+                self.load_value(tables, key, kind)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether elements can be spilled together with this expiry.
+    fn may_have_spilled_value(&self, expiry: &Register) -> bool {
+        matches!(expiry.value, Value::ExpiresAt(at_ms) if at_ms < self.expired_before_ms)
+    }
+
+    /// Loads the elements of a spilled value.
+    fn load_value(&mut self, tables: &dyn Read, key: &Key, kind: Kind) -> Result<(), TableError> {
+        if kind == Kind::String {
+            return self.load_row(tables, &RegisterId::string(key.clone()));
+        }
+        for row in rows::scan(tables, codec::key_prefix(key, kind)) {
+            let (id, register) = row?;
+            let is_element = id.key == *key && id.kind == kind && register.is_visible();
+            if is_element && self.is_spilled(&DeltaId::Register(id.clone())) {
+                self.unspill(tables, id, register)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads a register, if it is spilled.
+    fn load_row(&mut self, tables: &dyn Read, id: &RegisterId) -> Result<(), TableError> {
+        match self.read_spilled(tables, &DeltaId::Register(id.clone()))? {
+            Some(Delta::Register { id, register }) => self.unspill(tables, id, register),
+            _ => Ok(()),
+        }
+    }
+
+    /// Makes a spilled register released or cached, and applies newer tombstones to it. The
+    /// tombstone of its key must not be spilled.
+    fn unspill(
+        &mut self,
+        tables: &dyn Read,
+        id: RegisterId,
+        register: Register,
+    ) -> Result<(), TableError> {
+        self.spilled -= 1;
+        if register.is_visible() {
+            // The hash has contained the value all the time.
+            let value = register.visible();
+            self.hash.remove_item(&codec::visible(&id, &value));
+            self.show(&id, &Value::Absent, &value);
+        } else {
+            // A string can imply a newer tombstone.
+            self.load(tables, &RegisterId::string(id.key.clone()))?;
+        }
+
+        let is_deleted = register.has(self.state.deleted_upto(&id.key, id.kind));
+        if is_deleted {
+            self.state.load(id.clone(), register);
+            self.merge_cached(Delta::Register { id, register: Register::default() });
+        } else if register.is_visible() && id.part != Part::Expiry {
+            self.count_released(register.newest());
+        } else {
+            self.state.load(id, register);
+        }
+        Ok(())
+    }
+
+    fn count_released(&mut self, newest: Stamp) {
+        self.released += 1;
+        self.released_upto = self.released_upto.max(newest);
+    }
+
+    /// Applies the new tombstone of a database to the spilled rows that the hash contains.
+    fn flush_spilled(&mut self, tables: &dyn Read, database: u16) -> Result<(), TableError> {
+        bug!(FLUSH_SKIPS_SPILLED, return Ok(()));
+        let upto = self.state.flushed_upto(database);
+        self.load_keys(tables, codec::database_prefix(database), |register| {
+            register.is_visible() && register.has(upto)
+        })
+    }
+
+    /// Loads the spilled values that have not expired at this time, because the clock was set back.
+    pub fn load_unexpired(&mut self, tables: &dyn Read, now_ms: i64) -> Result<(), TableError> {
+        if now_ms >= self.expired_before_ms {
+            return Ok(());
+        }
+        let unexpired = now_ms..self.expired_before_ms;
+        self.load_keys(tables, vec![codec::REGISTER], |register| {
+            matches!(register.value, Value::ExpiresAt(at_ms) if unexpired.contains(&at_ms))
+        })?;
+        self.expired_before_ms = now_ms;
+        Ok(())
+    }
+
+    /// Loads the keys that have a wanted register among the spilled ones with this prefix.
+    fn load_keys(
+        &mut self,
+        tables: &dyn Read,
+        prefix: Vec<u8>,
+        is_wanted: impl Fn(&Register) -> bool,
+    ) -> Result<(), TableError> {
+        if self.spilled == 0 {
+            return Ok(());
+        }
+        for row in rows::scan(tables, prefix) {
+            let (id, register) = row?;
+            if is_wanted(&register) && self.is_spilled(&DeltaId::Register(id.clone())) {
+                self.load_key(tables, &id.key)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Spills values that have expired, except that of `spared`.
+    pub fn spill_expired(&mut self, now_ms: i64, spared: Option<&Key>) {
+        assert_eq!(self.changed_rows(), 0, "the rows are up to date");
+        for effect in self.dataset.due(UnixMs(now_ms), SPILLED_KEYS_MAX) {
+            let name = effect.change.key().expect("only keys expire");
+            let key = Key::new(effect.database, name);
+            if spared != Some(&key) {
+                self.spill_value(&key);
+            }
+        }
+    }
+
+    /// Removes a value that has an expiry from the dataset. The hash keeps it, because other
+    /// replicas do.
+    fn spill_value(&mut self, key: &Key) {
+        let held = self.dataset.get(key.database, &key.name).expect("the dataset has it");
+        let at_ms = held.expires_at_ms.expect("it has expired");
+        for (id, _) in show::registers(key.database, held) {
+            if self.state.register(&id).is_some() {
+                self.state.unload(&id);
+            } else {
+                self.released -= 1;
+            }
+            self.spilled += 1;
+        }
+
+        let change = Change::Delete { key: Bytes::copy_from_slice(&key.name) };
+        self.dataset.apply(&Effect { database: key.database, change });
+        self.expired_before_ms = self.expired_before_ms.max(at_ms + 1);
+        self.loaded = None;
+    }
+
+    /// Empties the cache: releases what the dataset shows, and spills the rest.
+    pub fn spill_cache(&mut self) {
+        let (tombstones, registers) = self.state.unload_all();
+        self.spilled += tombstones;
+        for (id, register) in registers {
+            if show::value(&self.dataset, &id).is_some() {
+                self.count_released(register.newest());
+            } else {
+                self.spilled += 1;
+            }
+        }
+
+        self.saved = VecDeque::new();
+        self.saved_bytes = 0;
+        self.loaded = None;
+    }
+
+    /// Whether the last step of the sweep has ended before the last row.
+    pub fn is_sweeping(&self) -> bool {
+        self.sweep_from.is_some()
+    }
+
+    /// Reads the next rows, and deletes the spilled tombstones among them that are stable. Returns
+    /// the spilled keys that have expired before `before_ms`, and unused times to live.
+    pub fn sweep(&mut self, tables: &dyn Read, before_ms: i64) -> Result<Obsolete, TableError> {
+        let from = self.sweep_from.take();
+        let mut obsolete = Obsolete::default();
+        if self.spilled == 0 {
+            return Ok(obsolete);
+        }
+
+        let from = from.as_deref().map_or(Bound::Unbounded, Bound::Included);
+        let rows = tables.range(STATE, (from, Bound::Unbounded), Direction::Forward);
+        let mut len_bytes = 0;
+        for (count, row) in rows.enumerate() {
+            let (row_key, row) = row?;
+            if count == SWEPT_ROWS_MAX || len_bytes >= SWEPT_LEN_MAX_BYTES {
+                self.sweep_from = Some(Bytes::copy_from_slice(&row_key));
+                break;
+            }
+            len_bytes += row.len();
+
+            let delta = rows::delta(&row)?;
+            if !self.is_spilled(&delta.id()) {
+                continue;
+            }
+            match delta {
+                Delta::Register { id, register } if register.is_visible() => {
+                    let Value::ExpiresAt(at_ms) = register.value else { continue };
+                    if at_ms < before_ms {
+                        obsolete.expired.push(id.key);
+                    } else if !self.may_have_spilled_value(&register)
+                        && self.is_unused(tables, &id)?
+                    {
+                        obsolete.unused.push(id);
+                    }
+                }
+                tombstone if tombstone.stamps().all(|stamp| self.state.is_stable(stamp)) => {
+                    self.spilled -= 1;
+                    self.deleted_rows.insert(Bytes::copy_from_slice(&row_key));
+                }
+                _ => {}
+            }
+        }
+
+        obsolete.expired.dedup();
+        Ok(obsolete)
+    }
+
+    /// Whether a spilled expiry has neither elements nor tombstones of them. Then no element can
+    /// arrive any more that was written with this time to live.
+    fn is_unused(&self, tables: &dyn Read, expiry: &RegisterId) -> Result<bool, TableError> {
+        let key = &expiry.key;
+        for row in rows::scan(tables, codec::key_prefix(key, expiry.kind)) {
+            let (id, _) = row?;
+            if id.key == *key && id.kind == expiry.kind && id.part != Part::Expiry {
+                return Ok(false);
+            }
+        }
+
+        let is_flushed = self.state.flushed_upto(key.database) != Stamp::NEVER;
+        let deleted = rows::get(tables, &DeltaId::Deleted(key.clone()))?;
+        let deletes_elements = matches!(
+            deleted,
+            Some(Delta::Deleted { upto, .. }) if upto[expiry.kind as usize] != Stamp::NEVER
+        );
+        Ok(!is_flushed && !deletes_elements)
+    }
+
     /// Makes the change of a register in the hash and in the dataset.
     fn show(&mut self, id: &RegisterId, before: &Value, after: &Value) {
         if *before != Value::Absent {
@@ -373,30 +737,93 @@ impl Registers {
         }
     }
 
-    /// Adds a row of the state that these registers come from.
-    pub fn restore(&mut self, delta: Delta) {
+    /// Reads the rows into empty registers, and returns the newest time in them. Values that were
+    /// spilled stay so.
+    pub fn open(&mut self, tables: &dyn Read) -> Result<u64, TableError> {
+        self.staged_before_ms = rows::expired_before(tables)?;
+        let mut from: Bound<&[u8]> = Bound::Unbounded;
+        bug!(LATE_WRITE_UNREAD, from = Bound::Included(&[codec::REGISTER]));
+
+        let mut newest = 0;
+        // The expiry of the value whose rows are being read.
+        let mut expiry: Option<RegisterId> = None;
+        // The names of the first spilled rows, besides those of values.
+        let mut names = Vec::new();
+        for row in tables.range(STATE, (from, Bound::Unbounded), Direction::Forward) {
+            let row = row?.1;
+            let deltas = codec::decode(&row, Stamp::NEVER, self.dataset.databases());
+            for delta in deltas.map_err(rows::corrupt)? {
+                newest = delta.stamps().map(|stamp| stamp.timestamp.time).fold(newest, u64::max);
+
+                if let Delta::Register { id, .. } = &delta {
+                    let complete =
+                        expiry.take_if(|last| last.key != id.key || last.kind != id.kind);
+                    names.extend(complete.and_then(|last| self.spill_restored(last)));
+                    if id.part == Part::Expiry && rows::are_adjacent(&id.key) {
+                        expiry = Some(id.clone());
+                    }
+                }
+                names.extend(self.restore(delta));
+                names.truncate(OPENED_TOMBSTONES_MAX);
+            }
+        }
+        names.extend(expiry.and_then(|last| self.spill_restored(last)));
+
+        if names.len() == self.spilled {
+            for name in names {
+                match name {
+                    DeltaId::Flushed(_) => {
+                        unreachable!("the state has the tombstones of databases")
+                    }
+                    DeltaId::Deleted(key) => self.load_key(tables, &key)?,
+                    DeltaId::Register(id) => self.load_spilled(tables, &id)?,
+                }
+            }
+        }
+        Ok(newest)
+    }
+
+    /// Spills a restored value if it had expired. Spills an expiry without a value, and returns its
+    /// name.
+    fn spill_restored(&mut self, expiry: RegisterId) -> Option<DeltaId> {
+        if let Some(Value::ExpiresAt(at_ms)) = show::value(&self.dataset, &expiry) {
+            if at_ms < self.staged_before_ms {
+                self.spill_value(&expiry.key);
+            }
+            return None;
+        }
+
+        self.state.register(&expiry)?;
+        self.state.unload(&expiry);
+        self.spilled += 1;
+        Some(DeltaId::Register(expiry))
+    }
+
+    /// Adds a row of the state that these registers come from. Returns its name if it is spilled.
+    pub fn restore(&mut self, delta: Delta) -> Option<DeltaId> {
         match delta {
-            Delta::Register { id, register } if !register.is_tombstone() => {
+            Delta::Register { id, register } if register.is_visible() => {
                 self.show(&id, &Value::Absent, &register.visible());
                 if id.part == Part::Expiry {
                     // It stays cached until its key has an element.
                     self.note_saved(id.clone(), &register);
                     self.state.load(id, register);
                 } else {
-                    self.released += 1;
-                    self.released_upto = self.released_upto.max(register.newest());
+                    self.count_released(register.newest());
                 }
+                self.release_above(0);
+                None
+            }
+            Delta::Flushed { .. } => {
+                self.merge_cached(delta);
+                drop(self.state.take_unsaved());
+                None
             }
             tombstone => {
-                let mut changed = Vec::new();
-                self.state.merge(tombstone, &mut changed);
-                changed
-                    .iter()
-                    .for_each(|changed| self.show(&changed.id, &changed.before, &changed.after));
-                drop(self.state.take_unsaved());
+                self.spilled += 1;
+                Some(tombstone.id())
             }
         }
-        self.release_above(0);
     }
 
     /// These registers replace `before`, whose rows are in the tables. They get its writes that are
@@ -412,11 +839,12 @@ impl Registers {
         }
         for row in tables.range(STATE, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
             let (key, row) = row?;
-            self.deleted_rows.push(Bytes::copy_from_slice(&key));
-            let released =
-                rows::register(&row)?.filter(|(id, _)| before.released_value(id).is_some());
-            if let Some(delta) = released
-                .and_then(|(id, register)| Delta::Register { id, register }.without(version))
+            self.deleted_rows.insert(Bytes::copy_from_slice(&key));
+            let delta = rows::delta(&row)?;
+            let is_released =
+                matches!(&delta, Delta::Register { id, .. } if before.released_value(id).is_some());
+            if (is_released || before.is_spilled(&delta.id()))
+                && let Some(delta) = delta.without(version)
             {
                 self.merge(tables, delta)?;
             }
@@ -431,6 +859,11 @@ impl Registers {
     pub fn stage(&mut self, batch: &mut Batch) {
         // These come first, because their registers can exist again.
         std::mem::take(&mut self.deleted_rows).into_iter().for_each(|key| batch.delete(STATE, key));
+        if self.staged_before_ms != self.expired_before_ms {
+            self.staged_before_ms = self.expired_before_ms;
+            rows::put_expired_before(batch, self.expired_before_ms);
+        }
+
         let mut key = Vec::new();
         let mut row = Encoder::new(Stamp::NEVER);
         for id in self.state.take_unsaved() {
@@ -476,8 +909,7 @@ impl Registers {
             bug!(RELEASED_BEFORE_SAVED, is_saved = true);
             if is_saved && self.state.register(&id).is_some_and(is_same) && is_shown() {
                 self.state.unload(&id);
-                self.released += 1;
-                self.released_upto = self.released_upto.max(newest);
+                self.count_released(newest);
             }
         }
     }
@@ -513,11 +945,44 @@ impl Registers {
                 row.visible() == *value && row.newest() <= self.released_upto,
                 "the row of {id:?} is {row:?}"
             );
-            assert!(
-                !row.is_tombstone() && !row.has(self.state.deleted_upto(&id.key, id.kind)),
-                "{id:?} is deleted"
-            );
+            assert!(!row.has(self.state.deleted_upto(&id.key, id.kind)), "{id:?} is deleted");
+        }
+        match self.check_spilled(tables, &mut hash) {
+            Err(TableError::Io { .. }) => return,
+            checked => checked.expect("the rows can be decoded"),
         }
         assert_eq!(hash, self.hash, "the hash is up to date");
+    }
+
+    /// Checks the spilled rows, and adds their values to `hash`.
+    fn check_spilled(&self, tables: &dyn Read, hash: &mut StateHash) -> Result<(), TableError> {
+        if self.spilled == 0 {
+            return Ok(());
+        }
+
+        let mut count = 0;
+        for row in tables.range(STATE, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+            let delta = rows::delta(&row?.1)?;
+            if !self.is_spilled(&delta.id()) {
+                continue;
+            }
+            count += 1;
+
+            let Delta::Register { id, register } = delta else { continue };
+            if !register.is_visible() {
+                continue;
+            }
+            hash.add_item(&codec::visible(&id, &register.visible()));
+            assert!(!register.has(self.state.deleted_upto(&id.key, id.kind)), "{id:?} is deleted");
+
+            let expiry = DeltaId::Register(RegisterId::expiry(id.key.clone(), id.kind));
+            let has_expired = matches!(
+                self.read_spilled(tables, &expiry)?,
+                Some(Delta::Register { register, .. }) if self.may_have_spilled_value(&register)
+            );
+            assert!(id.part == Part::Expiry || has_expired, "{id:?} is spilled with its expiry");
+        }
+        assert_eq!(count, self.spilled, "spilled rows are counted");
+        Ok(())
     }
 }

@@ -5,40 +5,68 @@
 //! replica sends the rows that are newer instead. They are merged like updates.
 //!
 //! ```text
-//! table  key                                              value
-//! STATE  tag u8 | database | key name | type | part       the delta, see `codec.rs`
+//! table    key                                            value
+//! STATE    tag u8 | database | key name | type | part     the delta, see `codec.rs`
+//! SPILLED  "expired before"                               ms since 1970, i64 big-endian
 //! ```
 //!
 //! If the row key would be too long, its end is replaced by a hash.
 
 use crate::codec::{self, Encoder};
-use crate::delta::{Delta, DeltaId, RegisterId};
+use crate::delta::{Delta, DeltaId, Key, RegisterId};
 use crate::register::Register;
 use crate::stamp::Stamp;
-use quorate_table::{Direction, Read, TableError, TableId};
+use quorate_table::{Batch, Direction, Read, TableError, TableId};
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, StateHash, VersionVector};
 use std::ops::Bound;
 
 pub const STATE: TableId = TableId(28);
+/// Has one row: the time before which expired values need not be read into memory at a start.
+const SPILLED: TableId = TableId(31);
+const EXPIRED_BEFORE_KEY: &[u8] = b"expired before";
 /// All tables of this crate.
-pub const TABLES: [TableId; 1] = [STATE];
+pub const TABLES: [TableId; 2] = [STATE, SPILLED];
 
 /// Table engines do not accept much longer keys.
 const KEY_LEN_MAX_BYTES: usize = 1024;
+/// The most that a row key has before and after the name of its key, besides an element's name.
+const KEY_OVERHEAD_BYTES: usize = 16;
 /// Maximum number of rows scanned for one chunk, needed or not, because clients wait during the
 /// scan.
 const CHUNK_ROWS: usize = 10_000;
 /// A chunk that has reached this size is complete.
 const CHUNK_LEN_BYTES: usize = 1 << 20;
 
+/// The delta in the row with this name.
+pub fn get(tables: &dyn Read, id: &DeltaId) -> Result<Option<Delta>, TableError> {
+    let row = tables.get(STATE, &row_key(id, &mut Vec::new()))?;
+    Ok(row.map(|row| delta(&row)).transpose()?.filter(|found| found.id() == *id))
+}
+
 /// The register in the row with this name, which must exist.
 pub fn read(tables: &dyn Read, id: &RegisterId) -> Result<Register, TableError> {
-    let row = tables.get(STATE, &row_key(&DeltaId::Register(id.clone()), &mut Vec::new()))?;
-    let found =
-        row.map(|row| register(&row)).transpose()?.flatten().filter(|(found, _)| found == id);
-    let missing = || TableError::Corrupt { detail: "a row of merged data is missing".into() };
-    found.map(|(_, register)| register).ok_or_else(missing)
+    match get(tables, &DeltaId::Register(id.clone()))? {
+        Some(Delta::Register { register, .. }) => Ok(register),
+        _ => Err(TableError::Corrupt { detail: "a row of merged data is missing".into() }),
+    }
+}
+
+/// Whether the rows of each type of this key follow each other, and that of the expiry is first.
+pub fn are_adjacent(key: &Key) -> bool {
+    key.name.len() + KEY_OVERHEAD_BYTES <= KEY_LEN_MAX_BYTES
+}
+
+/// The time that [`put_expired_before`] has stored, or the earliest one.
+pub fn expired_before(tables: &dyn Read) -> Result<i64, TableError> {
+    let Some(row) = tables.get(SPILLED, EXPIRED_BEFORE_KEY)? else { return Ok(i64::MIN) };
+    let bytes = row[..].try_into().map_err(|_| corrupt(DecodeError::Invalid { field: "time" }))?;
+    Ok(i64::from_be_bytes(bytes))
+}
+
+pub fn put_expired_before(batch: &mut Batch, unix_ms: i64) {
+    let row = Bytes::copy_from_slice(&unix_ms.to_be_bytes());
+    batch.put(SPILLED, Bytes::from_static(EXPIRED_BEFORE_KEY), row);
 }
 
 /// The registers whose names start with `prefix`. If it is very long, others can be among them.
@@ -55,10 +83,16 @@ pub fn scan(
     rows.filter_map(|row| row.and_then(|(_, row)| register(&row)).transpose())
 }
 
+/// The content of a row.
+pub fn delta(row: &Bytes) -> Result<Delta, TableError> {
+    let delta = codec::decode(row, Stamp::NEVER, u16::MAX).map_err(corrupt)?.pop();
+    delta.ok_or_else(|| corrupt(DecodeError::Invalid { field: "delta" }))
+}
+
 /// `None` if the row is a tombstone of a key or database.
-pub fn register(row: &Bytes) -> Result<Option<(RegisterId, Register)>, TableError> {
-    Ok(match codec::decode(row, Stamp::NEVER, u16::MAX).map_err(corrupt)?.pop() {
-        Some(Delta::Register { id, register }) => Some((id, register)),
+fn register(row: &Bytes) -> Result<Option<(RegisterId, Register)>, TableError> {
+    Ok(match delta(row)? {
+        Delta::Register { id, register } => Some((id, register)),
         _ => None,
     })
 }

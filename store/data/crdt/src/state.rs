@@ -3,8 +3,8 @@
 //! The state has the newest [`Delta`] of each name. It does not keep registers that a tombstone has
 //! deleted. So deltas do not depend on one another, and each can be sent by itself.
 //!
-//! It knows nothing of released registers. The caller loads or deletes those that a delta concerns
-//! (`registers.rs`).
+//! It knows nothing of released registers and spilled rows. The caller loads or deletes those that
+//! a delta concerns (`registers.rs`).
 //!
 //! **Invariant:** merging deltas is commutative, associative and idempotent.
 //!
@@ -65,7 +65,7 @@ impl Tombstones {
     }
 
     /// Keeps the newest entry of each delta. While a replica is away, nothing is forgotten; then
-    /// memory must follow the data, not the number of writes.
+    /// memory must follow the cache, not the number of writes.
     fn deduplicate(&mut self) {
         let mut seen = BTreeSet::new();
         let newest: VecDeque<_> =
@@ -107,7 +107,32 @@ impl MergedState {
     pub fn load(&mut self, id: RegisterId, register: Register) {
         self.len_bytes += register_bytes(&id, &register);
         self.index_expiry(&id, &Value::Absent, &register.value);
+        if register.is_tombstone() {
+            self.note_tombstones(register.tombstones(), &DeltaId::Register(id.clone()));
+        }
         assert!(self.registers.insert(id, register).is_none(), "it was not cached");
+    }
+
+    /// Adds the tombstone of a key that has a row already.
+    pub fn load_deleted(&mut self, key: Key, upto: &Deleted) {
+        self.len_bytes += deleted_bytes(&key);
+        let stamps = upto.iter().copied().filter(|stamp| *stamp != Stamp::NEVER);
+        self.note_tombstones(stamps, &DeltaId::Deleted(key.clone()));
+        assert!(self.deleted.insert(key, *upto).is_none(), "it was not cached");
+    }
+
+    /// Removes everything but the tombstones of databases, and leaves the rows as they are. Returns
+    /// the number of tombstones of keys, and the registers.
+    pub fn unload_all(&mut self) -> (usize, BTreeMap<RegisterId, Register>) {
+        assert!(self.unsaved.is_empty(), "the rows are up to date");
+        let MergedState { flushed, deleted, registers, stable, .. } = std::mem::take(self);
+
+        for (database, upto) in &flushed {
+            self.note_tombstone(*upto, &DeltaId::Flushed(*database));
+        }
+        self.flushed = flushed;
+        self.stable = stable;
+        (deleted.len(), registers)
     }
 
     /// Removes a register, and leaves its row as it is.
@@ -242,6 +267,13 @@ impl MergedState {
         self.tombstones.entry(stamp.timestamp.replica).or_default().push(stamp.sequence, id);
     }
 
+    fn note_tombstones(&mut self, stamps: impl Iterator<Item = Stamp>, id: &DeltaId) {
+        // Of several entries for one delta, only the last one is sure to stay.
+        let mut stamps: Vec<Stamp> = stamps.collect();
+        stamps.sort_unstable_by_key(|stamp| stamp.sequence);
+        stamps.into_iter().for_each(|stamp| self.note_tombstone(stamp, id));
+    }
+
     /// The delta's row must be written. It has none yet if the delta is new.
     fn note_changed(&mut self, id: &DeltaId, is_new: bool) {
         self.unsaved.entry(id.clone()).or_insert(!is_new);
@@ -349,6 +381,16 @@ impl MergedState {
     /// Whether the row of the register is up to date.
     pub fn is_saved(&self, id: &RegisterId) -> bool {
         !self.unsaved.contains_key(&DeltaId::Register(id.clone()))
+    }
+
+    /// Whether it has this delta, or has removed it since its row was written.
+    pub fn knows(&self, id: &DeltaId) -> bool {
+        self.unsaved.contains_key(id)
+            || match id {
+                DeltaId::Flushed(_) => true,
+                DeltaId::Deleted(key) => self.deleted.contains_key(key),
+                DeltaId::Register(id) => self.registers.contains_key(id),
+            }
     }
 
     /// A key with a cached expiry time before `before_ms`.

@@ -150,6 +150,17 @@ impl<'a> UpdateBuilder<'a> {
         removals.into_iter().try_for_each(|delta| self.push(registers, delta))
     }
 
+    /// Removes the writes to one register that this replica has.
+    pub fn remove_register(
+        &mut self,
+        registers: &mut Registers,
+        id: RegisterId,
+    ) -> Result<(), TableError> {
+        let at = self.stamp();
+        let removal = registers.get(self.tables, &id)?.and_then(|register| register.removal(at));
+        removal.map_or(Ok(()), |register| self.push(registers, Delta::Register { id, register }))
+    }
+
     /// An expired key is deleted as of the time when it expired, not as of now. Other replicas may
     /// have written to the key since then, for example to a counter that restarts every minute.
     /// These writes stay.

@@ -66,6 +66,15 @@ pub enum Write {
 }
 
 impl Write {
+    /// The key to which it adds elements, if it leaves the others there.
+    pub fn extended_key(&self) -> Option<&Key> {
+        match self {
+            Write::Begin { key, .. } | Write::Bit { key, .. } => Some(key),
+            Write::Add { id, .. } => Some(&id.key),
+            _ => None,
+        }
+    }
+
     /// The size of the names and the value that it writes.
     pub fn len_bytes(&self) -> usize {
         match self {

@@ -8,7 +8,7 @@ use quorate_types::Bug;
 use quorate_types::bug::missed;
 
 const SEEDS: u64 = 500;
-const BUGS: [Bug; 8] = [
+const BUGS: [Bug; 10] = [
     bugs::TIE_BY_ARRIVAL,
     bugs::CLEAR_ENDS_NEWER,
     bugs::SHARE_ADDED_TWICE,
@@ -17,6 +17,8 @@ const BUGS: [Bug; 8] = [
     bugs::LATE_WRITE_UNREAD,
     bugs::RELEASED_IS_OLDER,
     bugs::RELEASED_BEFORE_SAVED,
+    bugs::SPILLED_TOMBSTONE_UNREAD,
+    bugs::FLUSH_SKIPS_SPILLED,
 ];
 
 #[test]

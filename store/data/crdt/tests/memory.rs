@@ -68,6 +68,35 @@ impl Replica {
         self
     }
 
+    fn spill(mut self, unix_ms: i64) -> Replica {
+        self.data.spill(unix_ms);
+        self.save()
+    }
+
+    fn execute(&mut self, unix_ms: i64, line: &str) -> quorate_resp::Reply {
+        let dot = Dot { replica: REPLICA, sequence: self.sequence + 1 };
+        let mut evaluated =
+            self.data.evaluate(&self.tables, dot, unix_ms, 0, &[command(line, 0)]).unwrap();
+        self.sequence += u64::from(evaluated.update.is_some());
+        evaluated.replies.remove(0)
+    }
+
+    fn reopened(&self) -> MergedData {
+        MergedData::open(&self.tables, 1, "causal", quorate_redis_data::HashSeed(7)).unwrap()
+    }
+
+    /// Sweeps all rows once.
+    fn sweep(mut self, unix_ms: i64) -> Replica {
+        loop {
+            let dot = Dot { replica: REPLICA, sequence: self.sequence + 1 };
+            let update = self.data.sweep(&self.tables, dot, unix_ms, Some(unix_ms)).unwrap();
+            self.sequence += u64::from(update.is_some());
+            if !self.data.is_sweeping() {
+                return self.save();
+            }
+        }
+    }
+
     fn stabilize(mut self) -> Replica {
         self.data.forget(&VersionVector::from_iter([(REPLICA, self.sequence)]));
         self.save()
@@ -108,6 +137,72 @@ fn deleted_data_leaves_nothing() {
         let [merged, plain] = [freed_bytes(replica.data), freed_bytes(dataset)];
         assert!(merged <= plain + SLACK_BYTES, "{removal}: {merged} and {plain}");
     }
+}
+
+#[test]
+fn what_waits_for_an_absent_replica_needs_no_memory() {
+    const NOW_MS: i64 = 100;
+    for shapes in sample([
+        &["set key:# value:# px 10"][..],
+        &["incr key:#", "pexpire key:# 10"],
+        &["hset key:# a # b #", "pexpire key:# 10"],
+        &["del key:#"],
+        &["sadd key #", "srem key #"],
+        &["sadd key:# a", "pexpire key:# 1000000", "srem key:# a"],
+    ]) {
+        let mut replica = Replica::new();
+        replica.data.set_cache_limit(10_000);
+        let replica = shapes.iter().fold(replica, |replica, shape| replica.write(shape));
+        let hash = replica.data.state_hash();
+
+        let replica = replica.spill(NOW_MS);
+        replica.data.check_invariants(&replica.tables);
+        assert_eq!((replica.data.state_hash(), replica.reopened().state_hash()), (hash, hash));
+        let merge_state_bytes = replica.data.memory_bytes() - replica.data.dataset().memory_bytes();
+        assert!(merge_state_bytes <= 10_000, "{shapes:?}: {merge_state_bytes}");
+        assert_eq!(replica.data.dataset().keys(0, UnixMs(0)).count(), 0, "{shapes:?}");
+        assert_eq!(replica.reopened().dataset().keys(0, UnixMs(0)).count(), 0, "{shapes:?}");
+
+        // A time to live goes one round after the tombstones of its elements.
+        let replica = replica.stabilize().sweep(NOW_MS).sweep(NOW_MS).stabilize();
+        let rows = rows_since(&replica.tables, &VersionVector::new(), None).unwrap().rows;
+        assert_eq!((rows, replica.data.tombstones()), (EMPTY_UPDATE, 0), "{shapes:?}");
+    }
+}
+
+#[test]
+fn a_start_does_not_cache_many_tombstones() {
+    let replica = Replica::new().write("del a# b# c#");
+    let data = replica.reopened();
+    assert_eq!(data.tombstones() as u64, 3 * KEYS);
+    assert!(freed_bytes(data) < SLACK_BYTES);
+}
+
+#[test]
+fn a_spilled_value_returns_if_the_clock_is_set_back() {
+    let mut replica = Replica::new();
+    replica.execute(0, "set early 1 px 10");
+    replica.execute(0, "set late 1 px 50");
+    let mut replica = replica.save().spill(100);
+
+    replica.data.load_unexpired(&replica.tables, 50).unwrap();
+    assert_eq!(replica.execute(50, "exists early late"), quorate_resp::Reply::Integer(1));
+    replica.data.check_invariants(&replica.tables);
+}
+
+#[test]
+fn a_leaderboard_does_not_add_to_spilled_scores() {
+    let mut replica = Replica::new();
+    replica.execute(0, "lb.create board merge sum");
+    replica.execute(0, "lb.add board 5 ann");
+    let names = replica.data.dataset().keys(0, UnixMs(0));
+    let names: Vec<String> = names.map(|name| String::from_utf8_lossy(name).into_owned()).collect();
+    let scores = names.iter().find(|name| *name != "board").unwrap();
+    replica.execute(0, &format!("pexpire {scores} 10"));
+
+    let mut replica = replica.save().spill(100);
+    replica.execute(100, "lb.add board 1 bob");
+    assert_eq!(replica.execute(100, &format!("zcard {scores}")), quorate_resp::Reply::Integer(1));
 }
 
 #[test]

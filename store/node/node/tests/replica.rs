@@ -477,6 +477,58 @@ fn a_restart_with_a_compacted_log_loses_nothing() {
     }
 }
 
+/// Node 1 deletes expired keys for all, so both cases differ.
+#[test]
+fn a_replica_can_stay_away_and_return_without_filling_any_memory() {
+    const MEMORY_MAX_BYTES: u64 = 100_000;
+    for (away, writer) in [(3, 1), (1, 2)] {
+        let mut cluster = Cluster::with(|config| config.max_recent_bytes = 100_000);
+        let check_memory = |cluster: &Cluster| {
+            for (node, member) in &cluster.members {
+                let memory_bytes = member.replica.redis_status().memory_bytes;
+                assert!(memory_bytes < MEMORY_MAX_BYTES, "node {node} needs {memory_bytes}");
+            }
+        };
+        cluster.run(100);
+        for line in ["SET renewed 1 PX 900", "SADD lasting a b", "PEXPIRE lasting 900", "INCR n"] {
+            cluster.get(writer, line);
+        }
+
+        cluster.cut_off = vec![NodeId(away)];
+        for line in ["PEXPIRE renewed 999999", "PERSIST lasting", "SADD gone:7 late", "INCR n"] {
+            cluster.send_request(away, line);
+        }
+        cluster.run(2_500);
+        // The rows of these need several chunks.
+        let value = "x".repeat(8_000);
+        for key in 0..400 {
+            cluster.get(writer, &format!("SET session:{key} {value} PX 50"));
+            cluster.get(writer, &format!("DEL gone:{key}"));
+        }
+        cluster.get(writer, "INCR n");
+        cluster.run(2_000);
+        check_memory(&cluster);
+        cluster.restart(writer, true);
+        check_memory(&cluster);
+
+        cluster.cut_off.clear();
+        for _ in 0..300 {
+            cluster.run(10);
+            let returned = &cluster.members[&NodeId(away)].replica;
+            assert!(returned.data().dataset().memory_bytes() < MEMORY_MAX_BYTES);
+        }
+        cluster.run(4_000);
+        cluster.check_agreement();
+        for node in NODES {
+            assert_eq!(cluster.get(node, "EXISTS renewed lasting gone:7"), Reply::Integer(2));
+            assert_eq!(cluster.get(node, "SCARD lasting"), Reply::Integer(2));
+            assert_eq!(cluster.get(node, "GET n"), Reply::Bulk(Bytes::from_static(b"3")));
+            let data = cluster.members[&NodeId(node)].replica.data();
+            assert_eq!((data.tombstones(), data.registers()), (0, 5), "node {node}");
+        }
+    }
+}
+
 #[test]
 fn a_lost_node_can_be_replaced() {
     let mut cluster = Cluster::new();

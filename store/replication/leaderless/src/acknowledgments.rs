@@ -194,11 +194,30 @@ impl Leaderless {
         self.acknowledge_to_all(out);
         self.repeat_queries(out);
         self.report_stable(out);
+        self.limit_recent();
         self.check_arrival(out);
         self.confirm_incarnation(out);
         if self.replicated < self.own_sequence() || self.reads.deadline().is_some() {
             self.announce_soon();
         }
+    }
+
+    /// Frees most of the updates that are kept only for silent replicas. After a long absence,
+    /// these need rows anyway.
+    fn limit_recent(&mut self) {
+        let max_silence = MAX_LAG_TIMEOUTS * self.config.response_timeout;
+        let is_present = |peer: &&Peer| self.now.since(peer.last_contact) < max_silence;
+        let absent = self.peers.values().filter(|peer| !is_present(peer));
+        let absent: Vec<&VersionVector> = absent.map(|peer| &peer.version).collect();
+        if absent.is_empty() {
+            return;
+        }
+
+        let mut spread = self.log.version().clone();
+        for peer in self.peers.values().filter(is_present) {
+            spread.intersect(&peer.durable);
+        }
+        self.log.on_spread(&spread, &absent);
     }
 
     /// The updates that have a copy on this replica.

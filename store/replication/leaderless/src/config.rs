@@ -37,7 +37,7 @@ pub struct Config {
     /// Bytes of updates in one message. A larger update is sent alone.
     pub max_message_bytes: usize,
     /// Bytes of updates that are kept in memory for replicas that lack them. A replica that lacks
-    /// older ones gets rows.
+    /// older ones gets rows. Only a part of this is kept for replicas that are silent.
     pub max_recent_bytes: usize,
     /// Bytes of updates that wait for their causes. More are dropped and fetched later.
     pub max_waiting_bytes: usize,

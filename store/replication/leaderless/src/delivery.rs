@@ -144,6 +144,11 @@ impl CausalLog {
         self.recent.forget(stable);
     }
 
+    /// Only absent replicas with these versions lack the updates in `spread`.
+    pub(crate) fn on_spread(&mut self, spread: &VersionVector, absent: &[&VersionVector]) {
+        self.recent.limit_for_absent(spread, absent);
+    }
+
     /// A replica that has the causes of waiting updates.
     pub(crate) fn awaited_source(&self) -> Option<NodeId> {
         self.waiting.updates.values().next().map(|(from, _)| *from)

@@ -6,6 +6,8 @@ use std::collections::VecDeque;
 
 /// The buffer never shrinks below this many updates.
 const KEPT_LEN: usize = 512;
+/// Updates that only absent replicas lack may use this fraction (1/n) of the limit.
+const ABSENT_SHARE: usize = 8;
 
 /// **Invariant:** this contains every delivered update that is not in `before`, in the order of
 /// delivery.
@@ -38,7 +40,25 @@ impl Recent {
 
     /// Every replica has the updates in `stable`.
     pub(crate) fn forget(&mut self, stable: &VersionVector) {
-        while self.updates.front().is_some_and(|oldest| stable.contains(oldest.dot)) {
+        self.drop_above(0, stable);
+    }
+
+    /// Only absent replicas with these versions lack the updates in `spread`. They get rows if
+    /// there are many, and then need none of them.
+    pub(crate) fn limit_for_absent(&mut self, spread: &VersionVector, absent: &[&VersionVector]) {
+        self.drop_above(self.max_bytes / ABSENT_SHARE, spread);
+
+        if !absent.iter().any(|version| version.includes(&self.before)) {
+            self.drop_above(0, spread);
+        }
+    }
+
+    /// Drops the oldest updates, as long as they are in `version` and all need more than
+    /// `max_bytes`.
+    fn drop_above(&mut self, max_bytes: usize, version: &VersionVector) {
+        while self.len_bytes > max_bytes
+            && self.updates.front().is_some_and(|oldest| version.contains(oldest.dot))
+        {
             self.drop_oldest();
         }
         // Frees the memory that a long network partition used.
@@ -116,5 +136,17 @@ mod tests {
         assert_eq!(missing(5, 1), Some(vec![]));
         recent.forget(&[(replica, 4)].into_iter().collect());
         assert_eq!(recent.len_bytes, len_bytes, "every replica has the others");
+
+        let mut recent = Recent::new(16 * len_bytes, VersionVector::new());
+        (1..=9).for_each(|sequence| recent.push(update(sequence)));
+        let mut kept = |spread, absent| {
+            let [spread, absent]: [VersionVector; 2] =
+                [spread, absent].map(|upto| [(replica, upto)].into_iter().collect());
+            recent.limit_for_absent(&spread, &[&absent]);
+            recent.updates.len()
+        };
+        assert_eq!(kept(4, 0), 5, "a replica that responds lacks these");
+        assert_eq!(kept(9, 7), 2);
+        assert_eq!(kept(9, 6), 0, "the absent replica needs rows");
     }
 }

@@ -56,6 +56,23 @@ fn acknowledge(
     receive(core, at_ms, from, Body::Acknowledge(has))
 }
 
+#[test]
+fn a_replica_that_was_silent_gets_rows_sooner() {
+    for (at_ms, gets_rows) in [(2_000, false), (4_000, true)] {
+        let mut core = core(|config| config.max_recent_bytes = 8_000);
+        (0..20).for_each(|_| drop(write(&mut core, 0)));
+        let own = core.replica();
+        acknowledge(&mut core, at_ms, B, &[(own, 20)]);
+        step(&mut core, at_ms, Input::Tick { unix_ms: 1000 });
+
+        let version = [(own, 1)].into_iter().collect();
+        let fetch = Fetch { request: RequestId(1), version, sequence: 0 };
+        let effects = receive(&mut core, at_ms, C, Body::Fetch(fetch));
+        let reads_rows = effects.iter().any(|effect| matches!(effect, Effect::ReadRows { .. }));
+        assert_eq!(reads_rows, gets_rows, "{effects:?}");
+    }
+}
+
 /// Updates of `writer` with these numbers arrive.
 fn deliver(core: &mut Leaderless, writer: NodeId, sequences: std::ops::RangeInclusive<u64>) {
     let update = |sequence| Update {

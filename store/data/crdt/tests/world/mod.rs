@@ -38,8 +38,8 @@ struct PeerStatus {
 struct Replica {
     id: ReplicaId,
     data: MergedData,
-    /// The same replica, but it never releases a register. It must give the same replies and show
-    /// the same data.
+    /// The same replica, but it never releases or spills a register. It must give the same replies
+    /// and show the same data.
     cached: Option<MergedData>,
     cache_max_bytes: usize,
     seen: VersionVector,
@@ -77,6 +77,8 @@ pub struct World {
     /// The start of most keys.
     prefix: String,
     saves_often: bool,
+    /// Decides when replicas spill.
+    spills: Option<Rng>,
     /// Prints each step.
     pub trace: bool,
 }
@@ -165,6 +167,7 @@ impl World {
             keys_expire,
             prefix,
             saves_often,
+            spills: (!seed.is_multiple_of(3)).then(|| Rng::new(!seed)),
             trace,
             rng,
         }
@@ -328,6 +331,7 @@ impl World {
             self.say(|| format!("{} forgets tombstones up to {}", at + 1, common.seen));
             self.replicas[at].data.forget(&common.seen);
             self.replicas[at].in_cached(|cached, _| cached.forget(&common.seen));
+            self.sweep(at, self.now_ms + self.replicas[at].ahead_ms, None);
         }
     }
 
@@ -343,7 +347,14 @@ impl World {
                     Vec::new(),
                 ))
             });
+            self.sweep(at, now_ms, Some(common.now_ms));
         }
+    }
+
+    fn sweep(&mut self, at: usize, now_ms: i64, before_ms: Option<i64>) {
+        self.make(at, |data, tables, dot| {
+            Some((data.sweep(tables, dot, now_ms, before_ms).unwrap()?, Vec::new()))
+        });
     }
 
     fn save(&mut self, at: usize) {
@@ -354,6 +365,11 @@ impl World {
         replica.tables.commit(batch).unwrap();
         replica.data.release();
         replica.saved = (replica.seen.clone(), replica.log.len());
+
+        if self.spills.as_mut().is_some_and(|rng| rng.chance(2, 3)) {
+            replica.data.spill(self.now_ms + replica.ahead_ms);
+            self.say(|| format!("{} spills", at + 1));
+        }
     }
 
     /// Opens a replica's tables, and merges the end of its log again.
@@ -387,6 +403,10 @@ impl World {
 
     fn finish(&mut self) {
         self.deliver_all();
+        // The comparison includes expired values.
+        for replica in &mut self.replicas {
+            replica.data.load_unexpired(&replica.tables, i64::MIN).unwrap();
+        }
         self.compare("everything is delivered");
         self.compare_with_any_order();
         if !self.keys_expire {
@@ -394,6 +414,8 @@ impl World {
         }
         self.now_ms += 2 * LONG_MS;
         let now_ms = self.now_ms;
+        (0..3).for_each(|at| self.save(at));
+        self.sweep(0, now_ms, Some(now_ms));
         self.make(0, |data, tables, dot| {
             Some((
                 data.delete_expired(tables, dot, now_ms, now_ms, usize::MAX).unwrap()?,
@@ -403,6 +425,8 @@ impl World {
         self.deliver_all();
         for replica in &mut self.replicas {
             replica.data.forget(&replica.seen);
+            let dot = replica.next_dot();
+            assert_eq!(replica.data.sweep(&replica.tables, dot, now_ms, None).unwrap(), None);
             replica.data.check_invariants(&replica.tables);
             assert_eq!(replica.data.tombstones(), 0);
         }

@@ -18,6 +18,8 @@ mod admit;
 mod declared;
 mod execute;
 mod forwarding;
+mod incoming;
+mod lag;
 mod log;
 mod merging;
 mod placement;
@@ -36,6 +38,7 @@ use crate::machine::redis::RedisStatus;
 use crate::messages::peer::PeerMessage;
 use crate::messages::redis_messages::RedisMessage;
 use forwarding::Forwarding;
+use lag::Lag;
 use quorate_consensus::raft::{Entry, LogWrite, Loss, Payload, Retention, WriteId};
 use quorate_crdt::{DecodedUpdate, MergedData, Update};
 use quorate_leaderless::{
@@ -61,6 +64,8 @@ use wall_clock::WallClock;
 const EXPIRED_MAX: usize = 1_000;
 /// The maximum number of such updates at a time. They are made twice a second.
 const EXPIRING_UPDATES_MAX: usize = 50;
+/// The maximum number of steps that a sweep of spilled rows takes at such a time.
+const SWEEP_STEPS_MAX: usize = 8;
 /// Unstable updates may keep this many times the memory of their cached merge state.
 const RECENT_PER_CACHED_BYTE: usize = 4;
 /// How much longer than the previous replica one waits before it evicts for merged updates.
@@ -106,6 +111,7 @@ pub struct Replica {
     wall_clock: WallClock,
     /// When it has last looked for expired keys.
     expired_at: Time,
+    lag: Lag,
     seeds: Rng,
     protocol: Config,
     requests: Requests,
@@ -154,6 +160,7 @@ impl Replica {
         let mut data = MergedData::open(rows.tables(), databases, level, hash_seed)?;
         data.observe(stored.clock);
         data.set_cache_limit(protocol.max_recent_bytes / RECENT_PER_CACHED_BYTE);
+        rows.finish_receiving(&mut data)?;
         let records = log::replay(entries, &stored, &mut data, rows.tables(), &mut guard)?;
         // Merge state counts against the quota until its rows are written. A refused write would
         // not cause that.
@@ -179,6 +186,7 @@ impl Replica {
             core.on_damaged();
         }
 
+        let lag = Lag::new(now, core.version().clone());
         let responses = Responses::new(id, is_in_memory, core.position());
         let mut forwarding = Forwarding::new(id, protocol.read_quorum > 1, seeds.next_u64());
         forwarding.reopened_at = has_run_before.then_some(now);
@@ -193,6 +201,7 @@ impl Replica {
             responses,
             wall_clock: WallClock::default(),
             expired_at: now,
+            lag,
             seeds,
             protocol,
             requests: Requests::new(id),
@@ -403,7 +412,7 @@ impl Replica {
     }
 
     fn on_tick(&mut self, now: Time, unix: Option<UnixMs>, out: &mut Vec<Effect>) {
-        self.set_wall_clock(now, unix);
+        self.set_wall_clock(now, unix, out);
         let unix_ms = self.wall_clock.unix_ms(now);
         self.feed(now, leaderless::Input::Tick { unix_ms }, out);
 
@@ -418,15 +427,24 @@ impl Replica {
             self.delete_rows(now, out);
         } else if self.rows.is_due(now) {
             self.write_rows(now, out);
+        } else if self.lag.is_spill_due(now) && self.may_spill() && self.data.can_spill(unix_ms) {
+            if self.data.changed_rows() > 0 { self.write_rows(now, out) } else { self.spill(now) }
         }
     }
 
-    fn set_wall_clock(&mut self, now: Time, unix: Option<UnixMs>) {
+    fn set_wall_clock(&mut self, now: Time, unix: Option<UnixMs>, out: &mut Vec<Effect>) {
         let Some(unix) = unix else { return self.wall_clock.on_unknown(now) };
         if let Some(before_ms) = self.wall_clock.set(now, unix) {
             // Keys expire by the corrected clock, but the times of updates must not go back.
             let mut clock = self.data.clock();
             self.data.observe(clock.next(before_ms));
+        }
+
+        let unix_ms = self.wall_clock.unix_ms(now);
+        if !self.rows.is_stopped()
+            && let Err(error) = self.data.load_unexpired(self.rows.tables(), unix_ms)
+        {
+            self.on_merge_failed(now, &error, out);
         }
     }
 
@@ -533,20 +551,7 @@ impl Replica {
                 }
             }
             leaderless::Effect::Stable { version, unix_ms } => {
-                // An idle replica writes nothing.
-                if self.data.tombstones() > 0 {
-                    self.rows.on_changed(now, self.data.changed_rows());
-                }
-
-                // A hurried core reports after each sync. Clients need pauses between the deletions
-                // nevertheless.
-                let is_early = self.data.must_forget()
-                    && now.since(self.expired_at) < self.protocol.announce_interval;
-                self.data.forget(&version);
-                if !is_early {
-                    self.expired_at = now;
-                    self.delete_expired(now, unix_ms, out);
-                }
+                self.on_stable(now, &version, unix_ms, out);
             }
             leaderless::Effect::ReadRows { to, fetch } => {
                 let state = self.seeds.next_u64();
@@ -572,13 +577,41 @@ impl Replica {
         }
     }
 
+    /// All replicas have the updates in `stable`, and their clocks have passed `upto_ms`.
+    fn on_stable(
+        &mut self,
+        now: Time,
+        stable: &VersionVector,
+        upto_ms: i64,
+        out: &mut Vec<Effect>,
+    ) {
+        let behind_ms = self.wall_clock.unix_ms(now).saturating_sub(upto_ms);
+        let behind = Duration::from_millis(u64::try_from(behind_ms).unwrap_or(0));
+        self.lag.on_stable(now, stable, behind, self.core.version());
+
+        // An idle replica writes nothing.
+        if self.data.tombstones() > 0 {
+            self.rows.on_changed(now, self.data.changed_rows());
+        }
+
+        // A hurried core reports after each sync. Clients need pauses between the deletions
+        // nevertheless.
+        let is_early =
+            self.data.must_forget() && now.since(self.expired_at) < self.protocol.announce_interval;
+        self.data.forget(stable);
+        if !is_early {
+            self.expired_at = now;
+            self.delete_expired(now, upto_ms, out);
+            self.sweep(now, upto_ms, out);
+        }
+    }
+
     /// Receives a chunk of another replica's rows. Clients must not see a part of them, so all
     /// chunks are merged together, after all have arrived. A new replica has no clients yet, so it
     /// merges each chunk when it arrives. An outdated one replaces its data.
     fn on_rows(&mut self, now: Time, rows: Rows, out: &mut Vec<Effect>) {
-        let is_outdated = self.core.is_outdated();
-        let is_new = !self.core.has_data() && !is_outdated;
-        let version = rows.version.clone();
+        let is_new = !self.core.has_data() && !self.core.is_outdated();
+        let is_last = rows.is_last;
         if is_new && rows.sequence == 0 && self.data.registers() > 0 {
             // Another source stopped before it had sent everything. Its rows may be deleted by now.
             self.data = self.data.emptied();
@@ -587,21 +620,18 @@ impl Replica {
             }
         }
 
-        let (chunks, is_last) =
-            if is_new { (vec![rows.data], rows.is_last) } else { self.rows.receive(rows) };
-        let merged = match is_outdated {
-            true if is_last => self.data.replace(self.rows.tables(), &chunks, &version),
-            _ => {
-                chunks.iter().try_for_each(|chunk| self.data.merge_rows(self.rows.tables(), chunk))
+        let merged = if is_new {
+            if is_last {
+                self.rows.begin_merge(rows.version);
             }
+            self.data.merge_rows(self.rows.tables(), &rows.data)
+        } else {
+            self.rows.receive(rows, self.wall_clock.unix_ms(now), &mut self.data, &self.core)
         };
         if let Err(error) = merged {
             return self.on_merge_failed(now, &error, out);
         }
 
-        if is_last {
-            self.rows.begin_merge(version);
-        }
         if is_last || is_new {
             self.write_rows(now, out);
         }
@@ -613,8 +643,7 @@ impl Replica {
     /// Deletes keys that had expired before `upto_ms` on every replica. One replica does it for
     /// all.
     fn delete_expired(&mut self, now: Time, upto_ms: i64, out: &mut Vec<Effect>) {
-        let me = self.core.replica().node;
-        if self.is_paused() || self.core.replicas().nodes().any(|node| node < me) {
+        if self.is_paused() || !self.deletes_expired() {
             return;
         }
 
@@ -634,6 +663,51 @@ impl Replica {
             self.publish(out);
             let Some(update) = deleted else { return };
             self.write_removal(now, update, out);
+        }
+    }
+
+    /// Whether this is the replica that deletes expired keys.
+    fn deletes_expired(&self) -> bool {
+        let me = self.core.replica().node;
+        self.core.replicas().nodes().all(|node| node >= me)
+    }
+
+    /// Removes some of the spilled rows that no replica needs any more.
+    fn sweep(&mut self, now: Time, upto_ms: i64, out: &mut Vec<Effect>) {
+        // While a replica is away, a sweep would read all rows in vain.
+        let has_advanced = self.lag.has_advanced_to(upto_ms);
+        let is_removed = self.core.replicas().removed.contains(&self.core.replica().node);
+        if !has_advanced || is_removed || self.is_paused() || self.has_failed {
+            return;
+        }
+
+        let unix_ms = self.wall_clock.unix_ms(now);
+        let before_ms = self.deletes_expired().then_some(upto_ms);
+        for _ in 0..SWEEP_STEPS_MAX {
+            match self.data.sweep(self.rows.tables(), self.core.next_dot(), unix_ms, before_ms) {
+                Ok(Some(update)) => {
+                    self.publish(out);
+                    self.write_removal(now, update, out);
+                }
+                Ok(None) => {}
+                Err(error) => return self.on_merge_failed(now, &error, out),
+            }
+            if !self.data.is_sweeping() {
+                return;
+            }
+        }
+    }
+
+    /// An outdated replica does not write rows that it is about to replace.
+    fn may_spill(&self) -> bool {
+        !self.has_failed && !self.rows.is_emptying() && !self.core.is_outdated()
+    }
+
+    /// Leaves to the tables what waits for another replica. The rows must be up to date.
+    fn spill(&mut self, now: Time) {
+        if self.lag.is_long(now) && self.may_spill() {
+            self.data.spill(self.wall_clock.unix_ms(now));
+            self.lag.on_spilled(now);
         }
     }
 
@@ -683,8 +757,9 @@ impl Replica {
         match self.rows.write(now, &mut self.data, &self.core) {
             Ok(Some(index)) => out.push(Effect::Persist { group: self.id, index }),
             Ok(None) => {}
-            Err(error) => self.on_tables_failed(now, &error, out),
+            Err(error) => return self.on_tables_failed(now, &error, out),
         }
+        self.spill(now);
     }
 
     fn on_rows_durable(&mut self, now: Time, index: LogIndex, out: &mut Vec<Effect>) {

@@ -4,8 +4,9 @@
 //! Rows are written about once a second, or after 2,000 changed rows, in one batch with their
 //! version and log position. After they are durable, the log is compacted up to this position. A
 //! replica that needs compacted updates gets the rows that have changed since. The receiver
-//! collects such rows until all have arrived, and then merges them together.
+//! keeps such rows until all have arrived, and then merges them together (`incoming.rs`).
 
+use super::incoming;
 use quorate_crdt::{MergedData, TABLES, rows_since};
 use quorate_leaderless::{Fetch, Leaderless, Record, Recovered, Replicas, RequestId, Rows};
 use quorate_table::{Batch, Direction, Persist, Read, Snapshot, TableError, TableId, Tables};
@@ -100,7 +101,6 @@ pub struct RowStore {
     /// Whether the next write must be made durable, because the log has grown.
     is_hurried: bool,
     outgoing: BTreeMap<Reader, Outgoing>,
-    incoming: Vec<Bytes>,
     merge: Option<Merge>,
     /// The state to store after all rows are deleted.
     emptying: Option<Stored>,
@@ -129,7 +129,6 @@ impl RowStore {
             is_persisting: false,
             is_hurried: false,
             outgoing: BTreeMap::new(),
-            incoming: Vec::new(),
             merge: None,
             emptying: None,
             failure: None,
@@ -195,7 +194,7 @@ impl RowStore {
         core: &Leaderless,
     ) -> Result<Option<LogIndex>, TableError> {
         self.outgoing.retain(|_, outgoing| now.since(outgoing.read_at) < OUTGOING_TIMEOUT);
-        self.commit(data, core)?;
+        self.commit(Batch::new(), data, core)?;
 
         // A reader can stop while there are no other changes.
         let check_again = (!self.outgoing.is_empty()).then_some(now + OUTGOING_TIMEOUT);
@@ -223,7 +222,13 @@ impl RowStore {
         self.committed
     }
 
-    fn commit(&mut self, data: &mut MergedData, core: &Leaderless) -> Result<(), TableError> {
+    /// Commits the changed rows together with `batch`.
+    fn commit(
+        &mut self,
+        mut batch: Batch,
+        data: &mut MergedData,
+        core: &Leaderless,
+    ) -> Result<(), TableError> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
@@ -241,7 +246,6 @@ impl RowStore {
             is_emptying: false,
         };
 
-        let mut batch = Batch::new();
         data.stage(&mut batch);
         write_stored(&mut *self.tables, batch, &stored)
             .inspect_err(|error| self.stop(error.clone()))?;
@@ -270,7 +274,7 @@ impl RowStore {
         data: &mut MergedData,
         core: &Leaderless,
     ) -> Result<Arc<dyn Snapshot>, TableError> {
-        self.commit(data, core)?;
+        self.commit(Batch::new(), data, core)?;
         Ok(self.tables.snapshot())
     }
 
@@ -333,14 +337,39 @@ impl RowStore {
         Ok((fetch.sequence == outgoing.newest.sequence).then(|| outgoing.newest.clone()))
     }
 
-    /// Stores a chunk, and returns whether it was the last one, with all chunks in this case. They
-    /// need as much memory as the rows themselves.
-    pub fn receive(&mut self, rows: Rows) -> (Vec<Bytes>, bool) {
-        if rows.sequence == 0 {
-            self.incoming.clear();
+    /// Receives a chunk of another replica's rows. With the last one, merges all of them, or
+    /// replaces the data of an outdated replica by them. After an error, the data must not be used.
+    pub fn receive(
+        &mut self,
+        rows: Rows,
+        unix_ms: i64,
+        data: &mut MergedData,
+        core: &Leaderless,
+    ) -> Result<(), TableError> {
+        let tables = &mut *self.tables;
+        let is_only = rows.sequence == 0 && rows.is_last;
+        if is_only { incoming::discard(tables) } else { incoming::keep(tables, &rows) }?;
+        if !rows.is_last {
+            return Ok(());
         }
-        self.incoming.push(rows.data);
-        (if rows.is_last { std::mem::take(&mut self.incoming) } else { Vec::new() }, rows.is_last)
+
+        self.begin_merge(rows.version.clone());
+        if core.is_outdated() {
+            let chunks = if is_only { vec![rows.data] } else { incoming::take(&mut *self.tables)? };
+            data.replace(self.tables(), &chunks, &rows.version)
+        } else if is_only {
+            data.merge_rows(self.tables(), &rows.data)
+        } else {
+            let mut batch = Batch::new();
+            incoming::mark_complete(&mut batch, unix_ms);
+            self.commit(batch, data, core)?;
+            self.finish_receiving(data)
+        }
+    }
+
+    /// Merges the remaining chunks of another replica, if the stored version contains them.
+    pub fn finish_receiving(&mut self, data: &mut MergedData) -> Result<(), TableError> {
+        incoming::finish(&mut *self.tables, data)
     }
 
     pub fn delete_all(&mut self) -> Result<(), TableError> {
@@ -358,7 +387,6 @@ impl RowStore {
         self.emptying = Some(stored);
         self.write_at = Some(now);
         self.merge = None;
-        self.incoming = Vec::new();
         self.outgoing.clear();
     }
 
@@ -440,7 +468,7 @@ fn write_stored(
 /// Deletes some rows of data. Returns whether none are left.
 fn delete_rows(tables: &mut dyn Tables) -> Result<bool, TableError> {
     let mut batch = Batch::new();
-    for table in TABLES {
+    for table in TABLES.into_iter().chain([incoming::TABLE]) {
         let rows = tables.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward);
         for row in rows.take(DELETED_ROWS - batch.len()) {
             batch.delete(table, row?.0);

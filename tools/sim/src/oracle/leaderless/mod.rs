@@ -6,8 +6,10 @@
 //! | `requests` | durability, fresh reads, sessions, availability, no late writes |
 //! | `counters` | no increment is lost or counted twice |
 //! | `merges` | no write to a value that only grows is lost |
+//! | `memory` | what waits for an absent replica leaves the memory |
 
 mod counters;
+mod memory;
 mod merges;
 mod requests;
 mod updates;
@@ -18,6 +20,7 @@ use super::declared::Declared;
 use crate::client::RequestId;
 use crate::violation::Violation;
 use counters::Counters;
+use memory::Memory;
 use merges::Merges;
 use quorate_consensus::raft::LogWrite;
 use quorate_leaderless::Placement;
@@ -72,6 +75,7 @@ pub struct LeaderlessOracle {
     requests: Requests,
     counters: Counters,
     merges: Merges,
+    memory: Memory,
     deadlines: Deadlines,
     clocks_are_true: bool,
     violation: Option<Violation>,
@@ -88,6 +92,7 @@ impl LeaderlessOracle {
             requests: Requests::new(declared, nodes),
             counters: Counters::default(),
             merges: Merges::default(),
+            memory: Memory::default(),
             deadlines: Deadlines::default(),
             clocks_are_true,
             violation: None,
@@ -129,6 +134,7 @@ impl LeaderlessOracle {
     /// A node has stopped. Its clients get no responses anymore.
     pub fn on_crashed(&mut self, node: NodeId) {
         self.deadlines.on_crashed(node);
+        self.memory.on_crashed(node);
         for body in self.requests.on_crashed(node) {
             self.counters.on_unknown(&body);
         }
@@ -184,7 +190,11 @@ impl LeaderlessOracle {
         self.run_check(now, |this| {
             this.updates.on_stepped(node, replica, effects)?;
             this.requests.on_stepped(node, replica)?;
-            if this.clocks_are_true { this.deadlines.on_stepped(now, node) } else { Ok(()) }
+            if this.clocks_are_true {
+                this.memory.on_stepped(now, node, replica)?;
+                this.deadlines.on_stepped(now, node)?;
+            }
+            Ok(())
         });
     }
 

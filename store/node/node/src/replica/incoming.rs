@@ -1,0 +1,138 @@
+//! Keeps the rows that another replica sends in a table, until all have arrived.
+//!
+//! **Problem:** clients must see all of these rows or none. But after a long absence, they contain
+//! far more tombstones and expired values than fit into memory. **Idea:** the chunks wait in a
+//! table. After the last one, they are merged one by one, and each is spilled before the next.
+//!
+//! **Invariant:** the tables contain a part of the merged rows only together with the remaining
+//! chunks, and with the mark that these are complete. A start then finishes the merge.
+//!
+//! ```text
+//! key                               value
+//! number of the chunk, big-endian   the chunk
+//! 0xff                              the mark: the time of the merge, ms since 1970, big-endian
+//! ```
+
+use quorate_crdt::MergedData;
+use quorate_leaderless::Rows;
+use quorate_table::{Batch, Direction, Read, Row, TableError, TableId, Tables};
+use quorate_types::Bytes;
+use std::ops::Bound;
+
+pub const TABLE: TableId = TableId(32);
+const COMPLETE_KEY: &[u8] = &[u8::MAX];
+
+/// Keeps a chunk. A first one replaces all others.
+pub fn keep(tables: &mut dyn Tables, rows: &Rows) -> Result<(), TableError> {
+    if rows.sequence == 0 {
+        discard(tables)?;
+    }
+
+    let mut batch = Batch::new();
+    batch.put(TABLE, Bytes::copy_from_slice(&rows.sequence.to_be_bytes()), rows.data.clone());
+    tables.commit(batch)
+}
+
+/// Deletes all chunks.
+pub fn discard(tables: &mut dyn Tables) -> Result<(), TableError> {
+    let mut batch = Batch::new();
+    for row in chunks(tables, Bound::Unbounded) {
+        batch.delete(TABLE, Bytes::copy_from_slice(&row?.0));
+    }
+    if batch.is_empty() { Ok(()) } else { tables.commit(batch) }
+}
+
+/// Deletes all chunks, and returns them.
+pub fn take(tables: &mut dyn Tables) -> Result<Vec<Bytes>, TableError> {
+    let all = chunks(tables, Bound::Unbounded).map(|row| row.map(|(_, chunk)| chunk));
+    let all = all.collect::<Result<Vec<Bytes>, TableError>>()?;
+    discard(tables)?;
+    Ok(all)
+}
+
+/// Adds the mark that the chunks are complete. The same batch must store their version.
+pub fn mark_complete(batch: &mut Batch, unix_ms: i64) {
+    let time = Bytes::copy_from_slice(&unix_ms.to_be_bytes());
+    batch.put(TABLE, Bytes::from_static(COMPLETE_KEY), time);
+}
+
+/// Merges the chunks if they are complete. Afterward, there are none in any case.
+pub fn finish(tables: &mut dyn Tables, data: &mut MergedData) -> Result<(), TableError> {
+    let Some(mark) = tables.get(TABLE, COMPLETE_KEY)? else { return discard(tables) };
+    let unreadable = |_| TableError::Corrupt { detail: "cannot read the time of a merge".into() };
+    let unix_ms = i64::from_be_bytes(mark[..].try_into().map_err(unreadable)?);
+
+    let mut last: Option<Bytes> = None;
+    loop {
+        let after = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let Some((key, chunk)) = chunks(tables, after).next().transpose()? else { break };
+        data.merge_rows(tables, &chunk)?;
+
+        let key = Bytes::copy_from_slice(&key);
+        let mut batch = Batch::new();
+        data.stage(&mut batch);
+        batch.delete(TABLE, key.clone());
+        tables.commit(batch)?;
+
+        data.release();
+        data.spill(unix_ms);
+        last = Some(key);
+    }
+
+    let mut batch = Batch::new();
+    batch.delete(TABLE, Bytes::from_static(COMPLETE_KEY));
+    tables.commit(batch)
+}
+
+fn chunks<'a>(
+    tables: &'a dyn Read,
+    from: Bound<&[u8]>,
+) -> impl Iterator<Item = Result<Row, TableError>> + use<'a> {
+    tables.range(TABLE, (from, Bound::Excluded(COMPLETE_KEY)), Direction::Forward)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{finish, keep, mark_complete, take};
+    use quorate_crdt::MergedData;
+    use quorate_leaderless::{RequestId, Rows};
+    use quorate_redis_data::{Command, HashSeed};
+    use quorate_table::{Batch, MemoryTables, Tables};
+    use quorate_types::{Dot, NodeId, ReplicaId, VersionVector};
+
+    /// The rows of a replica with one key.
+    fn chunk(sequence: u64, key: &'static str) -> Rows {
+        let mut data = MergedData::new(1, "causal");
+        let mut tables = MemoryTables::new();
+        let replica = ReplicaId { node: NodeId(2), incarnation: 1 };
+        let set = Command::parse(vec!["set".into(), key.into(), "1".into()], 0).unwrap();
+        data.evaluate(&tables, Dot { replica, sequence: sequence + 1 }, 0, 0, &[set]).unwrap();
+        let mut batch = Batch::new();
+        data.stage(&mut batch);
+        tables.commit(batch).unwrap();
+
+        let version = VersionVector::new();
+        let data = quorate_crdt::rows_since(&tables, &version, None).unwrap().rows;
+        Rows { request: RequestId(1), sequence, state: 0, version, data, is_last: false }
+    }
+
+    #[test]
+    fn a_start_merges_all_chunks_or_none() {
+        for (is_complete, registers) in [(true, 2), (false, 0)] {
+            let mut tables = MemoryTables::new();
+            for (sequence, key) in [(0, "old"), (1, "old"), (2, "older"), (0, "a"), (1, "b")] {
+                keep(&mut tables, &chunk(sequence, key)).unwrap();
+            }
+            if is_complete {
+                let mut batch = Batch::new();
+                mark_complete(&mut batch, 0);
+                tables.commit(batch).unwrap();
+            }
+
+            finish(&mut tables, &mut MergedData::new(1, "causal")).unwrap();
+            let data = MergedData::open(&tables, 1, "causal", HashSeed(7)).unwrap();
+            assert_eq!(data.registers(), registers);
+            assert!(take(&mut tables).unwrap().is_empty());
+        }
+    }
+}
