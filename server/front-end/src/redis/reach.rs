@@ -29,6 +29,13 @@ pub(super) fn is_cut_off(handle: &Handle, keyspace: &Keyspace) -> bool {
     let members = handle.members().len();
     let responding = responding(handle);
     let lost = match keyspace.level() {
+        // With `replicas`, a paused replica forwards its requests.
+        Level::Causal | Level::Eventual
+            if keyspace.declaration().replicas.is_none()
+                && keyspace.replica_status().is_some_and(|replica| replica.is_paused) =>
+        {
+            Lost::All
+        }
         Level::Causal => Lost::None,
         Level::Eventual => {
             let declaration = keyspace.declaration();

@@ -105,15 +105,18 @@ impl Rooms {
     }
 
     /// Decides for a shard with these replicas. Learners count, because they store all data.
-    /// Replicas without a leader cannot pause.
     #[must_use]
     pub fn decide(&self, replicas: &Configuration, has_leader: bool) -> Growth {
         let mut full = self.full_members().find(|id| replicas.contains(*id));
         bug!(ANY_FULL_NODE_COUNTS, full = self.full_member());
         bug!(FULL_REPLICA_IGNORED, full = None);
 
+        let can_continue = || match has_leader {
+            true => self.has_ample_quorum(replicas),
+            false => self.has_stand_ins(replicas),
+        };
         match full {
-            Some(id) if !(has_leader && self.has_ample_quorum(replicas)) => Growth::Refused(id),
+            Some(id) if !can_continue() => Growth::Refused(id),
             _ => Growth::Admitted,
         }
     }
@@ -128,6 +131,14 @@ impl Rooms {
     #[must_use]
     pub fn has_ample_quorum(&self, replicas: &Configuration) -> bool {
         replicas.has_quorum(|id| self.can_stand_in(id))
+    }
+
+    /// Whether a shard without a leader has a replica with ample room for each full one that
+    /// responds, and at least one. It needs no majority, but must not give up most of its copies.
+    pub(crate) fn has_stand_ins(&self, replicas: &Configuration) -> bool {
+        let is_full = |id: &NodeId| self.of(*id).is_full() && !self.silent.contains(id);
+        let full = replicas.members().filter(is_full).count();
+        replicas.members().filter(|id| self.can_stand_in(*id)).count() >= full.max(1)
     }
 
     /// Whether this member can do the work of a full one.
@@ -149,6 +160,24 @@ mod tests {
         assert_eq!((Room::of(0, 0), Room::of(1 << 40, u64::MAX)), (Ample, Exhausted));
     }
 
+    #[test]
+    fn a_shard_without_a_leader_grows_if_each_full_replica_has_a_stand_in() {
+        let replicas = Configuration::of_voters([1, 2, 3].map(NodeId).into());
+        let grows = |all: [Room; 4], silent: &[u64]| {
+            let limited = (1..).map(NodeId).zip(all).filter(|(_, room)| *room != Ample).collect();
+            let rooms = Rooms { limited, silent: silent.iter().copied().map(NodeId).collect() };
+            rooms.decide(&replicas, false) == Growth::Admitted
+        };
+
+        assert!(grows([Tight, Tight, Tight, Full], &[]));
+        assert!(grows([Full, Ample, Ample, Full], &[]));
+        assert!(grows([Full, Ample, Ample, Ample], &[3]));
+        assert!(grows([Full, Ample, Full, Ample], &[3]));
+        assert!(!grows([Full, Ample, Full, Ample], &[]));
+        assert!(!grows([Full, Tight, Tight, Ample], &[]));
+        assert!(!grows([Full, Tight, Ample, Ample], &[3]));
+    }
+
     /// The nodes 1 to 3 vote, 4 is a learner, and 5 has no replica.
     #[test]
     fn a_shard_grows_if_an_ample_quorum_can_do_without_its_full_replicas() {
@@ -163,9 +192,6 @@ mod tests {
             let pausing: Vec<u64> =
                 (1..=5).filter(|id| rooms.pauses(&replicas, NodeId(*id))).collect();
             assert_eq!(pausing, paused, "{all:?}");
-
-            let has_full_replica = all[..4].iter().any(|room| room.is_full());
-            assert_eq!(rooms.decide(&replicas, false) != Growth::Admitted, has_full_replica);
         };
 
         check([Tight, Tight, Tight, Tight, Exhausted], &[], None, &[]);

@@ -7,7 +7,7 @@ use quorate_membership::{ClusterMetadata, Member as Listed, MemberCommand};
 use quorate_node::bugs;
 use quorate_node::{
     Effect, EntryGuard, Input, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest,
-    Replica, ReplicaOptions, Shard, ShardWorker, WallClocks,
+    Replica, ReplicaOptions, Room, Rooms, Shard, ShardWorker, WallClocks,
 };
 use quorate_redis_data::{Command, ShardRequest, ShardResponse, UnixMs};
 use quorate_resp::Reply;
@@ -275,6 +275,20 @@ impl Cluster {
         }
     }
 
+    fn set_rooms(&mut self, all: [Room; 3]) {
+        let limited = (1..).map(NodeId).zip(all).filter(|(_, room)| *room != Room::Ample).collect();
+        let rooms = Arc::new(Rooms { limited, ..Rooms::default() });
+        for node in NODES {
+            self.step(NodeId(node), Input::Rooms { rooms: rooms.clone() });
+        }
+    }
+
+    fn failure(&mut self, node: u64, args: &str) -> Option<RequestFailure> {
+        let request = self.send_request(node, args);
+        self.run(10);
+        self.outcomes[&request].clone().err()
+    }
+
     fn change(&mut self, command: &MemberCommand) {
         self.list = Arc::new(self.list.apply(command).expect("allowed"));
     }
@@ -526,6 +540,62 @@ fn a_replica_can_stay_away_and_return_without_filling_any_memory() {
             let data = cluster.members[&NodeId(node)].replica.data();
             assert_eq!((data.tombstones(), data.registers()), (0, 5), "node {node}");
         }
+    }
+}
+
+#[test]
+fn a_full_replica_pauses_and_resumes_with_a_margin() {
+    use Room::{Ample, Full, Tight};
+    let mut cluster = Cluster::new();
+    cluster.run(100);
+    cluster.cut_off = vec![NodeId(3)];
+    cluster.run(2_000);
+    cluster.get(3, "SADD cart lone");
+
+    cluster.set_rooms([Ample, Ample, Full]);
+    cluster.cut_off.clear();
+    cluster.get(1, "SADD cart apple");
+    cluster.run(3_000);
+    assert_eq!(cluster.get(1, "SCARD cart"), Reply::Integer(2), "it hands over its own writes");
+    assert_eq!(cluster.members[&NodeId(1)].replica.status().reachable, 2);
+    assert_eq!(cluster.failure(3, "SADD cart pear"), Some(RequestFailure::DiskFailed));
+
+    for (own, count) in [(Full, 1), (Tight, 1), (Ample, 2)] {
+        cluster.set_rooms([Ample, Ample, own]);
+        cluster.run(3_000);
+        assert_eq!(cluster.get(3, "SCARD cart"), Reply::Integer(count), "{own:?}");
+    }
+    cluster.check_agreement();
+}
+
+#[test]
+fn a_full_replica_that_a_quorum_needs_takes_only_deletes() {
+    let mut cluster = Cluster::with(|config| {
+        config.is_strict = true;
+        config.write_quorum = 3;
+    });
+    cluster.run(100);
+    cluster.get(1, "SET cart apple");
+
+    cluster.set_rooms([Room::Ample, Room::Ample, Room::Full]);
+    assert_eq!(cluster.failure(1, "SET cart pear"), Some(RequestFailure::TooFewReplicas));
+    assert_eq!(cluster.get(1, "DEL cart"), Reply::Integer(1));
+    cluster.check_agreement();
+}
+
+#[test]
+fn a_replica_without_any_room_takes_no_rows() {
+    use Room::{Exhausted, Full};
+    let mut cluster = Cluster::with(|config| config.max_recent_bytes = 0);
+    cluster.run(100);
+    cluster.cut_off = vec![NodeId(3)];
+    cluster.get(1, "SET cart apple");
+    cluster.cut_off.clear();
+
+    for (own, count) in [(Exhausted, 0), (Full, 1)] {
+        cluster.set_rooms([Full, Full, own]);
+        cluster.run(3_000);
+        assert_eq!(cluster.get(3, "EXISTS cart"), Reply::Integer(count), "{own:?}");
     }
 }
 

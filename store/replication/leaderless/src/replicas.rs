@@ -80,7 +80,7 @@ impl Replicas {
 
     /// Whether `counts` is true for enough nodes of each set. `needed` returns how many nodes of a
     /// set are enough.
-    pub(crate) fn has_quorum(
+    pub fn has_quorum(
         &self,
         needed: impl Fn(&Members) -> usize,
         counts: impl Fn(NodeId) -> bool,

@@ -66,9 +66,11 @@ impl World {
         let before = self.spared_replicas(up);
         let mut serving = up.to_vec();
         serving.retain(|id| before.iter().all(|(spared, ..)| spared != id));
-        self.check_requests(begins_at, &serving, up)?;
+        let before = [before, self.spared_without_leader(up)].concat();
+        self.check_requests(begins_at, &serving, &self.usable_without_leader(up))?;
 
-        match self.spared_replicas(up).iter().find(|replica| !before.contains(replica)) {
+        let after = [self.spared_replicas(up), self.spared_without_leader(up)].concat();
+        match after.iter().find(|replica| !before.contains(replica)) {
             Some((id, group, _)) => {
                 Err(format!("Node {id} is full, but takes entries of shard {group}, which grows."))
             }
@@ -112,7 +114,7 @@ impl World {
     }
 
     /// Whether a node runs on a low disk.
-    fn is_full(&self, id: NodeId) -> bool {
+    pub(super) fn is_full(&self, id: NodeId) -> bool {
         self.hosts.is_up(id) && self.hosts[&id].disk.room().is_full()
     }
 
@@ -137,7 +139,11 @@ impl World {
             let replicas = self.real_replicas(&status)?;
             let full: Vec<NodeId> = replicas.members().filter(|id| self.is_full(*id)).collect();
             let has_leader = status.role.is_some();
-            let may_grow = full.is_empty() || has_leader && self.can_spare_full(&replicas);
+            let can_spare = match has_leader {
+                true => self.can_spare_full(&replicas),
+                false => self.has_stand_ins(replicas.members()),
+            };
+            let may_grow = full.is_empty() || can_spare;
             let growth = rooms.decide(&status.members, has_leader);
             let is_right = match growth {
                 Growth::Admitted => may_grow,

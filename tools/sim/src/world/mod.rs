@@ -23,6 +23,7 @@ mod healing;
 mod kv;
 mod liveness;
 mod low_disks;
+mod low_replicas;
 mod nodes;
 mod operations;
 mod redis;

@@ -4,6 +4,7 @@ use super::merging;
 use crate::crash_loop::EntryGuard;
 use quorate_crdt::{DecodedUpdate, MergedData, Terms, UPDATE_LEN_MAX_BYTES, update_len_bytes};
 use quorate_leaderless::{Body, Message};
+use quorate_redis_data::transfer::TransferRequest;
 use quorate_redis_data::{Command, ShardRequest};
 use quorate_resp::Reply;
 use quorate_types::Dot;
@@ -32,6 +33,18 @@ pub fn has_read(request: &ShardRequest) -> bool {
         ShardRequest::Session { request, .. } => has_read(request),
         ShardRequest::Watch(_) | ShardRequest::ReadRows { .. } => true,
         ShardRequest::Transfer(request) => request.is_read(),
+        _ => false,
+    }
+}
+
+/// Whether a request can do more than read and delete.
+pub fn may_add_data(request: &ShardRequest) -> bool {
+    match request {
+        ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => {
+            commands.iter().any(|command| command.spec().may_take_memory())
+        }
+        ShardRequest::Session { request, .. } => may_add_data(request),
+        ShardRequest::Transfer(request) => matches!(**request, TransferRequest::Load(_)),
         _ => false,
     }
 }

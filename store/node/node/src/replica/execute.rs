@@ -39,7 +39,7 @@ impl Replica {
     /// Whether requests must wait: for the time, for the first list of replicas, until the replica
     /// knows how to number its updates, or until received rows are durable on this node, because
     /// these rows could be lost.
-    pub(super) fn is_paused(&self) -> bool {
+    pub(super) fn must_wait(&self) -> bool {
         let mut is_merging = self.rows.is_merging();
         bug!(ROWS_SERVED_HALF, is_merging = false);
         let is_starting = self.core.is_starting() || !self.core.replicas().is_known();
@@ -49,7 +49,7 @@ impl Replica {
     /// Executes the paused requests, unless they must still wait. A node that turns out to have no
     /// copy forwards them.
     pub(super) fn resume(&mut self, now: Time, out: &mut Vec<Effect>) {
-        if !self.is_paused() || self.is_elsewhere() {
+        if !self.must_wait() || self.is_elsewhere() {
             let paused = self.requests.resume();
             self.on_requests(now, paused, out);
         }
@@ -67,12 +67,17 @@ impl Replica {
 
         // A read with a quorum first waits for other replicas. Reads with the same quorum share a
         // query.
-        let is_ready = self.core.has_data() && !self.is_paused();
+        let is_ready = self.core.has_data() && !self.must_wait();
         let mut reads = BTreeMap::<usize, Vec<QuorumRequest>>::new();
         let mut others = Vec::new();
         for (request, quorum) in requests {
             let read_quorum = quorum.reads.map_or(self.protocol.read_quorum, usize::from);
             let must_query = read_quorum > 1 && is_ready && admit::has_read(&request.body);
+            if must_query && self.is_paused() {
+                fail(self.id, request.origin, RequestFailure::DiskFailed, out);
+                continue;
+            }
+
             let queue =
                 if must_query { reads.entry(read_quorum).or_default() } else { &mut others };
             queue.push((request, quorum));
@@ -84,6 +89,17 @@ impl Replica {
             }
         }
         self.execute(now, others, out);
+    }
+
+    /// Why a request cannot be executed while this node or another replica is full.
+    fn refusal_for_room(&self, request: &ShardRequest) -> Option<RequestFailure> {
+        if self.is_paused() {
+            // It serves what it has, like a replica that is cut off. Nothing else will arrive.
+            let can_serve = request.is_read() && self.has_seen_updates(request);
+            return (!can_serve).then_some(RequestFailure::DiskFailed);
+        }
+        (self.pause.refuses_growth() && admit::may_add_data(request))
+            .then_some(RequestFailure::TooFewReplicas)
     }
 
     fn has_seen_updates(&self, request: &ShardRequest) -> bool {
@@ -116,12 +132,13 @@ impl Replica {
             } else if queued.0.deadline <= now {
                 Some(RequestFailure::NotApplied)
             } else {
-                self.admission.refusal(&queued.0.body)
+                let body = &queued.0.body;
+                self.admission.refusal(body).or_else(|| self.refusal_for_room(body))
             };
 
             match refusal {
                 Some(failure) => fail(self.id, queued.0.origin, failure, out),
-                None if self.is_paused() => self.requests.pause(now, queued, out),
+                None if self.must_wait() => self.requests.pause(now, queued, out),
                 None if !self.core.has_data() => {
                     fail(self.id, queued.0.origin, RequestFailure::Loading, out);
                 }

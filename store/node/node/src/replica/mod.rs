@@ -22,6 +22,7 @@ mod incoming;
 mod lag;
 mod log;
 mod merging;
+mod pause;
 mod placement;
 mod requests;
 mod responses;
@@ -39,6 +40,7 @@ use crate::messages::peer::PeerMessage;
 use crate::messages::redis_messages::RedisMessage;
 use forwarding::Forwarding;
 use lag::Lag;
+use pause::Pause;
 use quorate_consensus::raft::{Entry, LogWrite, Loss, Payload, Retention, WriteId};
 use quorate_crdt::{DecodedUpdate, MergedData, Update};
 use quorate_leaderless::{
@@ -112,6 +114,7 @@ pub struct Replica {
     /// When it has last looked for expired keys.
     expired_at: Time,
     lag: Lag,
+    pause: Pause,
     seeds: Rng,
     protocol: Config,
     requests: Requests,
@@ -202,6 +205,7 @@ impl Replica {
             wall_clock: WallClock::default(),
             expired_at: now,
             lag,
+            pause: Pause::default(),
             seeds,
             protocol,
             requests: Requests::new(id),
@@ -237,11 +241,18 @@ impl Replica {
             has_data: self.core.has_data(),
             is_damaged: self.has_loss && self.core.is_outdated(),
             has_lone_writes: self.core.has_lone_writes(),
+            is_paused: self.is_paused(),
             row_rounds: self.core.row_rounds(),
             copied_len_bytes: self.core.copied_len_bytes(),
             is_merging_rows: self.rows.is_merging(),
             pending_requests: self.responses.len() + self.requests.len() + self.forwarding.len(),
         }
+    }
+
+    /// Whether it takes no updates and no writes, because its node is full.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.pause.is_paused()
     }
 
     /// The data, for observers.
@@ -397,12 +408,15 @@ impl Replica {
             Input::Suspected { members } => self.forwarding.set_suspected(members),
             Input::Distances { members } => self.forwarding.proximity.set_distances(members),
             Input::Unreachable { members } => self.forwarding.set_unreachable(members),
+            Input::Rooms { rooms } => self.pause.set_rooms(rooms),
             Input::Durable { index, .. } => self.on_rows_durable(now, index, out),
             Input::LogGrown { .. } => self.rows.hurry(now),
             Input::DiskFailed | Input::MachineFailed { .. } => self.fail(now, out),
             Input::Tick { unix } => self.on_tick(now, unix, out),
             _ => {}
         }
+
+        self.pause.update(&self.core, &self.protocol);
 
         // The data matches the version of the core now.
         while let Some(effect) = self.deferred.pop_front() {
@@ -449,6 +463,10 @@ impl Replica {
     }
 
     fn on_message(&mut self, now: Time, from: NodeId, mut message: Message, out: &mut Vec<Effect>) {
+        if self.pause.ignores(&self.core, &message.body) {
+            return;
+        }
+
         let latest = HybridClock::latest(self.wall_clock.unix_ms(now));
         let (decoded, has_dropped) = admit::decode(&self.data, &self.guard, latest, &mut message);
         if has_dropped {
@@ -479,6 +497,8 @@ impl Replica {
                 leaderless::Effect::Append { position, records, then } => {
                     self.append(position, &records, then, out);
                 }
+                leaderless::Effect::Send { message, .. }
+                    if self.pause.withholds(&self.core, &message.body) => {}
                 leaderless::Effect::Send { to, message } => {
                     out.push(Effect::Send { to, group, message: PeerMessage::Leaderless(message) });
                 }
@@ -599,7 +619,7 @@ impl Replica {
         let is_early =
             self.data.must_forget() && now.since(self.expired_at) < self.protocol.announce_interval;
         self.data.forget(stable);
-        if !is_early {
+        if !is_early && !self.is_paused() {
             self.expired_at = now;
             self.delete_expired(now, upto_ms, out);
             self.sweep(now, upto_ms, out);
@@ -643,7 +663,7 @@ impl Replica {
     /// Deletes keys that had expired before `upto_ms` on every replica. One replica does it for
     /// all.
     fn delete_expired(&mut self, now: Time, upto_ms: i64, out: &mut Vec<Effect>) {
-        if self.is_paused() || !self.deletes_expired() {
+        if self.must_wait() || !self.deletes_expired() {
             return;
         }
 
@@ -677,7 +697,7 @@ impl Replica {
         // While a replica is away, a sweep would read all rows in vain.
         let has_advanced = self.lag.has_advanced_to(upto_ms);
         let is_removed = self.core.replicas().removed.contains(&self.core.replica().node);
-        if !has_advanced || is_removed || self.is_paused() || self.has_failed {
+        if !has_advanced || is_removed || self.must_wait() || self.has_failed {
             return;
         }
 
@@ -716,6 +736,7 @@ impl Replica {
     /// wait for different times.
     fn evict(&mut self, now: Time, out: &mut Vec<Effect>) {
         if !self.data.dataset().must_evict()
+            || self.must_wait()
             || self.is_paused()
             || self.has_failed
             || !self.core.has_data()

@@ -62,12 +62,12 @@ impl Replica {
     }
 
     /// Whether other nodes execute the requests of this node's clients, because it does not have
-    /// the data yet, or will not keep it.
+    /// the data yet, will not keep it, or is paused.
     pub(super) fn is_elsewhere(&self) -> bool {
         let stays =
             |placement: &Placement| placement.replicas.next.contains_key(&self.core.replica().node);
         let keeps = self.core.has_data() && self.placement.as_ref().is_none_or(stays);
-        self.forwarding.is_possible() && !keeps
+        self.forwarding.is_possible() && (!keeps || self.is_paused())
     }
 
     /// Other nodes have all data of this replica, and this node no longer needs it.

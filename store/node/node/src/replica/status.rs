@@ -24,6 +24,8 @@ pub struct ReplicaStatus {
     pub has_lone_writes: bool,
     /// Whether it merges another replica's rows; requests wait until they are durable.
     pub is_merging_rows: bool,
+    /// The value of [`Replica::is_paused`].
+    pub is_paused: bool,
     /// The value of [`quorate_leaderless::Leaderless::row_rounds`].
     pub row_rounds: u32,
     /// The value of [`quorate_leaderless::Leaderless::copied_len_bytes`].
@@ -59,6 +61,7 @@ impl ReplicaStatus {
             is_damaged: one.is_damaged || other.is_damaged,
             has_lone_writes: one.has_lone_writes || other.has_lone_writes,
             is_merging_rows: one.is_merging_rows || other.is_merging_rows,
+            is_paused: one.is_paused || other.is_paused,
             row_rounds: one.row_rounds.max(other.row_rounds),
             copied_len_bytes: one.copied_len_bytes + other.copied_len_bytes,
             shards,

@@ -186,8 +186,8 @@ impl Requests {
             // The updates that the client has seen on another node may be unreachable.
             open.is_hindered |=
                 matches!(body, ShardRequest::Session { seen, .. } if !core.covers(seen));
-            open.is_local =
-                core.has_data() && core.replicas().next.contains_key(&core.replica().node);
+            let keeps = core.has_data() && core.replicas().next.contains_key(&core.replica().node);
+            open.is_local = keeps && !replica.is_paused();
         }
     }
 
@@ -223,7 +223,7 @@ impl Requests {
             && let Some(open) = self.open.get_mut(&request)
         {
             // A replica serves no requests before it knows the other replicas and has their data,
-            // and none after its removal.
+            // none after its removal, and only some in a pause.
             open.is_hindered |= !open.is_local;
             open.written = version.contains(dot).then_some(dot);
             open.shown = replica.shown_version();

@@ -19,7 +19,8 @@ const ACROSS_KEYS: u64 = 8;
 
 impl World {
     /// Sends a write and a read to each serving keyspace at `node`, and returns their ids, which
-    /// begin with `next`. Skips leaderless keyspaces for which too few nodes are `healed`.
+    /// begin with `next`. Skips leaderless keyspaces unless this node and enough others are
+    /// `healed`.
     pub(crate) fn probe(
         &mut self,
         node: NodeId,
@@ -37,7 +38,9 @@ impl World {
                 continue;
             };
             for group in declared.shards() {
-                if !declared.level.has_leader() && !can_serve(&declared, group, healed, &self.env) {
+                let is_served =
+                    || healed.contains(&node) && can_serve(&declared, group, healed, &self.env);
+                if !declared.level.has_leader() && !is_served() {
                     continue;
                 }
                 let is_last = first < FIRST_LINK_PROBE;
