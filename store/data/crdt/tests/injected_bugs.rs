@@ -8,7 +8,7 @@ use quorate_types::Bug;
 use quorate_types::bug::missed;
 
 const SEEDS: u64 = 500;
-const BUGS: [Bug; 10] = [
+const BUGS: [Bug; 9] = [
     bugs::TIE_BY_ARRIVAL,
     bugs::CLEAR_ENDS_NEWER,
     bugs::SHARE_ADDED_TWICE,
@@ -18,7 +18,6 @@ const BUGS: [Bug; 10] = [
     bugs::RELEASED_IS_OLDER,
     bugs::RELEASED_BEFORE_SAVED,
     bugs::SPILLED_TOMBSTONE_UNREAD,
-    bugs::FLUSH_SKIPS_SPILLED,
 ];
 
 #[test]
@@ -31,4 +30,10 @@ fn the_examples_find_an_expiry_that_deletes_too_much() {
     const EXPECT: &str = include_str!("scenarios.txt");
     let run = |_seed| assert!(crate::scenarios::run(EXPECT) == EXPECT);
     assert_eq!(missed(&[bugs::EXPIRY_DELETES_UNSEEN], 1, run), []);
+}
+
+#[test]
+fn an_example_finds_a_flush_that_skips_spilled_values() {
+    let run = |_seed| crate::memory::flush_between_spilled_writes();
+    assert_eq!(missed(&[bugs::FLUSH_SKIPS_SPILLED], 1, run), []);
 }

@@ -190,6 +190,38 @@ fn a_spilled_value_returns_if_the_clock_is_set_back() {
     replica.data.check_invariants(&replica.tables);
 }
 
+/// The flush of another replica arrives late. It deletes some writes of each key.
+pub fn flush_between_spilled_writes() {
+    let dot = Dot { replica: ReplicaId { node: NodeId(2), incarnation: 1 }, sequence: 1 };
+    let Replica { mut data, tables, .. } = Replica::new();
+    let flush = data.evaluate(&tables, dot, 5, 0, &[command("flushdb", 0)]).unwrap();
+    let flush = flush.update.unwrap();
+
+    let [cached, spilled] = [false, true].map(|spills| {
+        let mut replica = Replica::new();
+        replica.data.set_cache_limit(0);
+        for line in ["set old 1 px 50", "sadd both a", "pexpire both 50", "sadd renewed a"] {
+            replica.execute(0, line);
+        }
+        for line in ["set new 1 px 50", "sadd both b", "pexpire renewed 50"] {
+            replica.execute(10, line);
+        }
+
+        let mut replica = if spills { replica.save().spill(100) } else { replica };
+        replica.data.merge(&replica.tables, dot, flush.time, &flush.body).unwrap();
+        replica.data.check_invariants(&replica.tables);
+        let members = replica.execute(100, "scard both");
+        assert_eq!(members, quorate_resp::Reply::Integer(1), "its time to live is deleted");
+        replica.save().reopened().state_hash()
+    });
+    assert_eq!(cached, spilled);
+}
+
+#[test]
+fn a_flush_deletes_older_spilled_writes() {
+    flush_between_spilled_writes();
+}
+
 #[test]
 fn a_leaderboard_does_not_add_to_spilled_scores() {
     let mut replica = Replica::new();
