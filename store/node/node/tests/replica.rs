@@ -569,6 +569,39 @@ fn a_full_replica_pauses_and_resumes_with_a_margin() {
 }
 
 #[test]
+fn a_paused_replica_repairs_a_damaged_one() {
+    let mut cluster = Cluster::new();
+    cluster.run(100);
+    cluster.get(1, "SET cart apple");
+    cluster.cut_off = vec![NodeId(1)];
+    cluster.set_rooms([Room::Ample, Room::Ample, Room::Full]);
+
+    let damaged = cluster.members.get_mut(&NodeId(2)).expect("a member");
+    damaged.engine = MemoryEngine::default();
+    damaged.log.clear();
+    let options = ReplicaOptions {
+        hash_seed: quorate_redis_data::HashSeed(7),
+        id: GROUP,
+        level: "causal",
+        databases: 16,
+        protocol: damaged.protocol.clone(),
+    };
+    let recovered = RecoveredReplica {
+        is_damaged: true,
+        tables: damaged.engine.open("carts").expect("memory"),
+        entries: Vec::new(),
+        may_lack_entries: true,
+        min_incarnation: 9,
+        guard: EntryGuard::default(),
+    };
+    damaged.replica = Replica::open(options, recovered, cluster.now, 9).expect("readable");
+
+    cluster.run(10_000);
+    assert!(cluster.members[&NodeId(3)].replica.is_paused());
+    assert_eq!(cluster.get(2, "EXISTS cart"), Reply::Integer(1));
+}
+
+#[test]
 fn a_full_replica_that_a_quorum_needs_takes_only_deletes() {
     let mut cluster = Cluster::with(|config| {
         config.is_strict = true;

@@ -82,6 +82,8 @@ impl Pause {
 
         match body {
             Body::Updates { .. } | Body::Rows(_) => self.is_paused(),
+            // Its sender has no data, and this may be the only copy that is left.
+            Body::Fetch(fetch) if fetch.version.is_empty() => false,
             Body::Fetch(_) | Body::Query { .. } => self.is_silent(core),
             // They say whether the others have its writes.
             Body::Acknowledge(_) => false,
@@ -90,7 +92,13 @@ impl Pause {
 
     /// Whether this message of the core must not be sent.
     pub fn withholds(&self, core: &Leaderless, body: &Body) -> bool {
-        self.is_silent(core) || self.is_paused() && matches!(body, Body::Fetch(_))
+        match body {
+            Body::Fetch(_) => self.is_paused(),
+            // These respond to a request that it has not ignored.
+            Body::Rows(_) => false,
+            Body::Acknowledge(has) => has.request.is_none() && self.is_silent(core),
+            Body::Updates { .. } | Body::Query { .. } => self.is_silent(core),
+        }
     }
 
     /// New replicas wait for the responses of old ones, which cost no room.
