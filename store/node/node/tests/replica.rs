@@ -602,6 +602,18 @@ fn a_paused_replica_repairs_a_damaged_one() {
 }
 
 #[test]
+fn a_paused_replica_is_no_source_of_a_backup() {
+    let mut cluster = Cluster::new();
+    cluster.run(100);
+    cluster.set_rooms([Room::Ample, Room::Tight, Room::Full]);
+    cluster.get(1, "SET cart apple");
+
+    let request = cluster.request(3, ShardRequest::ReadRows { backup: 1, chunk: 0 });
+    cluster.run(10);
+    assert_eq!(cluster.outcomes[&request], Err(RequestFailure::DiskFailed));
+}
+
+#[test]
 fn a_full_replica_that_a_quorum_needs_takes_only_deletes() {
     let mut cluster = Cluster::with(|config| {
         config.is_strict = true;

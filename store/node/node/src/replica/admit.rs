@@ -37,6 +37,14 @@ pub fn has_read(request: &ShardRequest) -> bool {
     }
 }
 
+/// Whether a request reads rows for a backup.
+pub fn is_backup(request: &ShardRequest) -> bool {
+    match request {
+        ShardRequest::Session { request, .. } => is_backup(request),
+        request => matches!(request, ShardRequest::ReadRows { .. }),
+    }
+}
+
 /// Whether a request can do more than read and delete.
 pub fn may_add_data(request: &ShardRequest) -> bool {
     match request {

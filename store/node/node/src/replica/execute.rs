@@ -95,7 +95,9 @@ impl Replica {
     fn refusal_for_room(&self, request: &ShardRequest) -> Option<RequestFailure> {
         if self.is_paused() {
             // It serves what it has, like a replica that is cut off. Nothing else will arrive.
-            let can_serve = request.is_read() && self.has_seen_updates(request);
+            // But a backup would pass its aging data off as that of the present.
+            let can_serve =
+                request.is_read() && self.has_seen_updates(request) && !admit::is_backup(request);
             return (!can_serve).then_some(RequestFailure::DiskFailed);
         }
         (self.pause.refuses_growth() && admit::may_add_data(request))
