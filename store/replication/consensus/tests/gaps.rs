@@ -2,7 +2,7 @@
 //! from memory and then crashes, or if recovery drops the last batch of its log.
 
 use crate::support::{Cluster, id};
-use quorate_consensus::raft::{LossKind, Role};
+use quorate_consensus::raft::{Body, Input, LossKind, Message, Role};
 use quorate_types::{LogIndex, Term};
 
 /// Three members. 1 is the leader, and 3 has not received its last entry, "a".
@@ -175,4 +175,13 @@ fn a_member_that_responds_gets_time_to_win_with_the_entries_of_a_torn_batch() {
 #[test]
 fn a_member_that_refuses_but_never_campaigns_only_delays_the_election() {
     assert_eq!(timeouts_until_elected(&mut cluster_with_one_copy_left(), 2), Some(9));
+}
+
+/// It campaigns again after a few timeouts. So it would always win, and resign again.
+#[test]
+fn a_member_that_has_resigned_gets_no_more_time_to_win() {
+    let mut cluster = cluster_with_one_copy_left();
+    let message = Message { term: cluster.raft(id(1)).term(), body: Body::Resign { in_a_row: 1 } };
+    cluster.step(id(2), Input::Message { from: id(1), message });
+    assert_eq!(timeouts_until_elected(&mut cluster, 2), Some(2));
 }

@@ -404,7 +404,12 @@ impl Raft {
             return;
         }
         if !granted {
-            return self.election.votes.on_refused();
+            // A member that has resigned has had its chance. If it cannot send its longer log, it
+            // would win each election before the others stop waiting for it.
+            if !self.has_resigned(from) {
+                self.election.votes.on_refused();
+            }
+            return;
         }
 
         self.election.votes.add(from, gap_before);

@@ -8,7 +8,7 @@
 //! members learn of a resignation, and give the next leader more time.
 //!
 //! **Invariant:** a resignation only transfers a leadership or ends it, and delays an election. So
-//! safety does not depend on it, and its message may be lost.
+//! its message may be lost. After a torn batch, it also shows that a longer log cannot lead.
 //!
 //! Source: ADR 71.
 

@@ -8,7 +8,8 @@
 //!
 //! A torn batch was not acknowledged, unless a disk has lost synced sectors. So the candidate first
 //! lets one round of pre-votes time out. A voter with a longer log refuses it, and gets time to win
-//! instead. After that, the votes of members with a torn batch count as proof (ADR 72).
+//! instead, unless it has just resigned. After that, the votes of members with a torn batch count
+//! as proof (ADR 72).
 //!
 //! **Invariant:** only votes of one term are counted together.
 
