@@ -10,6 +10,10 @@ use crate::message::Record;
 use quorate_types::{LogIndex, VersionVector};
 use std::collections::VecDeque;
 
+/// The maximum number of writes that are not durable. Each one keeps versions, acknowledgments and
+/// a job of the log, which need several times the memory of a small update.
+const IN_FLIGHT_MAX: usize = 16_384;
+
 struct Write {
     last: LogIndex,
     len_bytes: usize,
@@ -67,9 +71,10 @@ impl Journal {
         self.in_flight.front().map_or(unix_ms, |write| write.unix_ms.min(unix_ms))
     }
 
-    /// Bytes of updates that were handed out and are not known to be durable.
-    pub(crate) fn unsynced_bytes(&self) -> usize {
-        self.unsynced_bytes
+    /// Whether the writes that are not known to be durable are few, and have less than `max_bytes`
+    /// of updates.
+    pub(crate) fn has_capacity(&self, max_bytes: usize) -> bool {
+        self.unsynced_bytes < max_bytes && self.in_flight.len() < IN_FLIGHT_MAX
     }
 
     pub(crate) fn stage(&mut self, record: Record) {

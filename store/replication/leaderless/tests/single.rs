@@ -201,6 +201,23 @@ fn a_slow_log_stops_writes() {
 }
 
 #[test]
+fn a_hung_log_limits_the_number_of_small_writes() {
+    let mut core = core(|_| ());
+    let mut writes = 0;
+    // `step` would check all earlier writes each time.
+    while core.has_capacity() && writes < 20_000 {
+        let update = NewUpdate { time: 1000 << 16, body: Bytes::from_static(b"update") };
+        core.step(Time(0), Input::Write { updates: vec![update] }, &mut Vec::new());
+        writes += 1;
+    }
+    assert_eq!(writes, 16_384);
+
+    let position = core.position();
+    step(&mut core, 0, Input::Persisted { position });
+    assert!(core.has_capacity());
+}
+
+#[test]
 fn a_read_fails_if_nobody_responds() {
     let mut core = core(|config| config.read_quorum = 2);
     let id = ReadId(1);
