@@ -404,7 +404,7 @@ pub struct ReplicaStatus {
     pub unshardable: Option<RecentCommand>,
     /// Whether its data differs from the leader's.
     pub has_diverged: bool,
-    /// Whether it ignores its leader, because its node is full.
+    /// Whether it takes no entries or updates, because its node is full.
     pub is_paused: bool,
     /// What the disk has damaged, until that is repaired.
     pub damage: Option<ReplicaDamage>,

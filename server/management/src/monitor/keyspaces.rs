@@ -193,21 +193,7 @@ fn without_leader(
 
     let kept =
         shard.replica_status().filter(|replica| replica.shards > 0 && status.members.contains(me));
-    let replica = kept.map(|replica| {
-        // There is no log, so the number of updates is reported as both indexes.
-        let updates = replica.version.iter().map(|(_, count)| count).sum();
-        let received_bytes = replica.copied_len_bytes;
-        let is_outrun = replica.is_outrun();
-        let catching_up = CatchUp { received_bytes, is_outrun, ..CatchUp::default() };
-        ReplicaStatus {
-            role: if replica.has_data { "replica" } else { "copying" }.to_owned(),
-            commit_index: updates,
-            applied_index: updates,
-            pending_requests: replica.pending_requests as u64,
-            catching_up: (!replica.has_data || received_bytes > 0).then_some(catching_up),
-            ..data(keyspace, shard)
-        }
-    });
+    let replica = kept.map(|replica| of_replica(&replica, data(keyspace, shard)));
 
     ShardStatus {
         number: status.group.0 - keyspace.id().0,
@@ -219,6 +205,24 @@ fn without_leader(
     }
 }
 
+/// Adds the state of a replica without a leader to the size of its `data`.
+fn of_replica(replica: &quorate_node::ReplicaStatus, data: ReplicaStatus) -> ReplicaStatus {
+    // There is no log, so the number of updates is reported as both indexes.
+    let updates = replica.version.iter().map(|(_, count)| count).sum();
+    let received_bytes = replica.copied_len_bytes;
+    let is_outrun = replica.is_outrun();
+    let catching_up = CatchUp { received_bytes, is_outrun, ..CatchUp::default() };
+    ReplicaStatus {
+        role: if replica.has_data { "replica" } else { "copying" }.to_owned(),
+        commit_index: updates,
+        applied_index: updates,
+        is_paused: replica.is_paused,
+        pending_requests: replica.pending_requests as u64,
+        catching_up: (!replica.has_data || received_bytes > 0).then_some(catching_up),
+        ..data
+    }
+}
+
 fn damage(keyspace: &Keyspace, shard: &ShardHandle) -> Option<ReplicaDamage> {
     let damage = shard.status().borrow().damage;
     match damage {
@@ -226,5 +230,33 @@ fn damage(keyspace: &Keyspace, shard: &ShardHandle) -> Option<ReplicaDamage> {
         Some(Damage::Entries) => Some(ReplicaDamage::Entries),
         Some(Damage::LastBatch) => Some(ReplicaDamage::LastBatch),
         None => keyspace.has_damaged_file().then_some(ReplicaDamage::File),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::of_replica;
+    use quorate_health::status::ReplicaStatus;
+    use quorate_types::{GroupId, VersionVector};
+
+    #[test]
+    fn a_replica_without_a_leader_reports_its_pause() {
+        let replica = quorate_node::ReplicaStatus {
+            group: GroupId(256),
+            version: VersionVector::default(),
+            shards: 1,
+            replicas: 3,
+            reachable: 1,
+            write_quorum: 1,
+            has_data: true,
+            is_damaged: false,
+            has_lone_writes: false,
+            is_merging_rows: false,
+            is_paused: true,
+            row_rounds: 0,
+            copied_len_bytes: 0,
+            pending_requests: 0,
+        };
+        assert!(of_replica(&replica, ReplicaStatus::default()).is_paused);
     }
 }
