@@ -59,7 +59,8 @@ fn lags(
             let works = if keyspace.level.has_leader() {
                 replica.is_leader() || shard.leader.is_some()
             } else {
-                replica.role != "copying"
+                // A paused replica passes no updates on.
+                replica.role != "copying" && !replica.is_paused
             };
             let due = if *name == own.name {
                 replica.commit_index.saturating_sub(APPLYING_MAX)

@@ -20,6 +20,17 @@ fn a_node_does_not_wait_for_a_paused_replica() {
 }
 
 #[test]
+fn a_node_does_not_wait_for_updates_that_only_paused_replicas_have() {
+    assert_eq!(lagging("causal", |world| world.replica(1, 1).is_paused = true), 1);
+
+    let only_paused = |world: &mut World| {
+        world.replica(1, 1).is_paused = true;
+        world.replica(2, 1).commit_index = 50;
+    };
+    assert_eq!(lagging("causal", only_paused), 0);
+}
+
+#[test]
 fn a_node_waits_for_each_shard_that_works_elsewhere() {
     for level in ["linearizable", "causal"] {
         assert_eq!(lagging(level, |_| {}), 1);
