@@ -79,8 +79,12 @@ impl Pause {
 
         // They take turns, because one may be unable to campaign.
         let voters = raft.configuration().voters().iter().copied();
-        let candidates: Vec<NodeId> =
+        let mut candidates: Vec<NodeId> =
             voters.filter(|id| rooms.can_stand_in(*id) && raft.has_caught_up(*id)).collect();
+        // A bad leader would stay: during the pause, the others may be no quorum without it.
+        if candidates.iter().any(|id| !raft.has_resigned(*id)) {
+            candidates.retain(|id| !raft.has_resigned(*id));
+        }
         let successor = candidates[self.attempts.checked_rem(candidates.len())?];
         assert_ne!(successor, raft.id(), "only followers have caught up");
 
@@ -103,10 +107,11 @@ fn is_for_catching_up(body: &Body) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::Pause;
     use crate::Room::{Ample, Exhausted, Full, Low, Tight};
     use crate::{Effect, Group, Input, PeerMessage, Room, Rooms};
     use quorate_consensus::raft::{
-        Body, Config, Configuration, Entry, Message, Payload, Raft, Restored, SnapshotMeta,
+        self, Body, Config, Configuration, Entry, Message, Payload, Raft, Restored, SnapshotMeta,
     };
     use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
     use std::sync::Arc;
@@ -176,6 +181,34 @@ mod tests {
         check(Exhausted, 8, false);
         check(Exhausted, 0, false);
         check(Full, 8, true);
+    }
+
+    #[test]
+    fn a_full_leader_hands_over_to_a_resigned_member_only_if_there_is_no_other() {
+        let configuration = Configuration::of_voters([1, 2, 3].map(NodeId).into());
+        let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
+        let restored = Restored { snapshot, ..Restored::default() };
+        let mut leader = Raft::new(Config::new(NodeId(1)), restored, Time(0), 1);
+        let now = Time::from_millis(500);
+        let hear = |member: &mut Raft, from, body| {
+            let message = Message { term: member.term(), body };
+            member.step(now, raft::Input::Message { from: NodeId(from), message }, &mut Vec::new());
+        };
+        let successor = |member: &Raft| {
+            Pause { is_spared: true, ..Pause::default() }.successor(now, &Rooms::default(), member)
+        };
+
+        leader.step(now, raft::Input::Tick, &mut Vec::new());
+        hear(&mut leader, 2, Body::PreVoteReply { granted: true, gap_before: Term(0) });
+        for from in [2, 3] {
+            hear(&mut leader, from, Body::VoteReply { granted: true, gap_before: Term(0) });
+        }
+        hear(&mut leader, 2, Body::Resign { in_a_row: 1 });
+
+        hear(&mut leader, 2, Body::AppendAccepted { matched: LogIndex(1) });
+        assert_eq!(successor(&leader), Some(NodeId(2)));
+        hear(&mut leader, 3, Body::AppendAccepted { matched: LogIndex(1) });
+        assert_eq!(successor(&leader), Some(NodeId(3)));
     }
 
     #[test]
