@@ -63,8 +63,10 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
             scenario.faults.push(Fault { at_us, for_us: rng.between(1_000, 800_000), kind });
         }
     }
-    if scenario.new_members > 0 && seed % 2 == 1 {
-        unmount(rng, scenario);
+    match seed % 4 {
+        1 | 3 if scenario.new_members > 0 => unmount(rng, scenario),
+        0 if scenario.new_members > 0 => roll_back(rng, scenario),
+        _ => {}
     }
     scenario.faults.sort_by_key(|fault| fault.at_us);
 }
@@ -79,6 +81,17 @@ fn unmount(rng: &mut Rng, scenario: &mut Scenario) {
         let kind = FaultKind::Unmount { target: Target::Node(node) };
         scenario.faults.push(Fault { at_us, for_us, kind });
     }
+}
+
+/// A disk goes back in time. That happens early, because the fault model allows it only while no
+/// other disk is damaged.
+fn roll_back(rng: &mut Rng, scenario: &mut Scenario) {
+    let faulty_us = 1000 * scenario.faulty_ms;
+    let at_us = rng.between(faulty_us / 20, faulty_us / 10);
+    let for_us = rng.between(faulty_us / 20, faulty_us / 5);
+    let target = Target::Node(1 + rng.below(scenario.nodes));
+    let kind = FaultKind::CopyDisk { target, beside: false };
+    scenario.faults.push(Fault { at_us, for_us, kind });
 }
 
 /// Damage that several nodes can have at once.
