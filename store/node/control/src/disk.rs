@@ -74,6 +74,8 @@ pub struct Disks {
     /// What the log has written since the start of this node.
     logged_bytes: u64,
     allowance: Option<Allowance>,
+    /// Whether the replica of the default keyspace on this node pauses.
+    is_paused: bool,
     /// The last reports of other members, with their times.
     others: BTreeMap<NodeId, (Time, Report)>,
     silent: BTreeSet<NodeId>,
@@ -93,6 +95,7 @@ impl Disks {
             room: Room::Ample,
             logged_bytes: 0,
             allowance: None,
+            is_paused: false,
             others: BTreeMap::new(),
             silent: BTreeSet::new(),
             unflushed_bytes: 0,
@@ -114,6 +117,9 @@ impl Disks {
             }
         } else if room == Room::Ample {
             self.allowance = None;
+        } else if self.is_paused {
+            // The others cannot derive this: it depends on what this node has seen earlier.
+            self.room = Room::Recovering;
         }
 
         self.update_rooms();
@@ -122,6 +128,11 @@ impl Disks {
     /// The log has written this much since the start of this node. The next measurement uses that.
     pub fn on_logged(&mut self, logged_bytes: u64) {
         self.logged_bytes = logged_bytes;
+    }
+
+    /// Whether this node pauses its replica of the default keyspace. The next measurement uses it.
+    pub fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
     }
 
     /// Another member has sent its [`Disks::report`]. Returns whether it has just become full.
@@ -233,6 +244,21 @@ mod tests {
 
         check(400, 6_024, Room::Ample, Room::Ample);
         check(15, 6_024, Room::Exhausted, Room::Exhausted);
+    }
+
+    #[test]
+    fn a_node_with_tight_room_reports_whether_it_still_pauses() {
+        let mut disks = Disks::new(NodeId(1));
+        let mut check = |is_paused, measured, expect: Option<Room>| {
+            disks.set_paused(is_paused);
+            disks.on_measured(Some(160 << 20), measured);
+            assert_eq!(disks.report().map(|report| report.room), expect);
+        };
+        check(false, Room::Full, Some(Room::Low));
+        check(false, Room::Tight, Some(Room::Tight));
+        check(true, Room::Tight, Some(Room::Recovering));
+        check(false, Room::Tight, Some(Room::Tight));
+        check(true, Room::Ample, None);
     }
 
     #[test]

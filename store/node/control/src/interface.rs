@@ -131,14 +131,12 @@ impl Cluster<'_> {
     }
 
     pub(crate) fn is_paused(&self, id: NodeId) -> bool {
-        let is_full = match self.rooms.of(id) {
-            Room::Ample | Room::Low => false,
-            // A pause lasts as long as the mark: until the room is ample.
-            Room::Tight => self.metadata.full.contains(&id),
-            Room::Full | Room::Exhausted => true,
+        let would_pause = match self.rooms.of(id) {
+            Room::Ample | Room::Tight | Room::Low => false,
+            Room::Recovering | Room::Full | Room::Exhausted => true,
         };
         let can_do_without = |replicas| self.rooms.has_ample_quorum(&replicas);
-        is_full && self.metadata.configuration(DEFAULT_GROUP).is_some_and(can_do_without)
+        would_pause && self.metadata.configuration(DEFAULT_GROUP).is_some_and(can_do_without)
     }
 
     /// The members that have been started, and do not [take part](Cluster::takes_part).

@@ -162,6 +162,12 @@ mod tests {
     }
 
     #[test]
+    fn a_mark_does_not_make_a_member_absent() {
+        let absent = |room| cluster(&[room], &[1], &[]).absent().count();
+        assert_eq!([Room::Low, Room::Tight, Room::Recovering].map(absent), [0, 0, 1]);
+    }
+
+    #[test]
     fn a_new_keyspace_needs_room_for_a_majority_of_its_replicas() {
         let check = |full, replicas| {
             let wanted = Keyspace { replicas, ..Keyspace::plain("new", Data::Redis) };

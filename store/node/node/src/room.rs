@@ -31,6 +31,8 @@ pub enum Room {
     Ample,
     /// Little more than its reserve. It is not full, but cannot stand in for a replica that is.
     Tight,
+    /// As much as `Tight`, but it was full, and its replica of the default keyspace still pauses.
+    Recovering,
     /// Less than its reserve, but it has stored almost nothing since then. It does not pause yet.
     Low,
     /// Less than its reserve.
@@ -46,6 +48,7 @@ layout! {
         3 = Full,
         4 = Exhausted,
         5 = Low,
+        6 = Recovering,
     }
 }
 

@@ -99,6 +99,11 @@ impl DiskSpace {
         self.disks(|disks| disks.on_logged(logged_bytes));
     }
 
+    /// As [`Disks::set_paused`].
+    pub fn set_paused(&self, is_paused: bool) {
+        self.disks(|disks| disks.set_paused(is_paused));
+    }
+
     /// Measures the free space, and logs if the disk has become low or is no longer low.
     pub fn check(&self) {
         let Some(data_dir) = &self.data_dir else { return };

@@ -425,6 +425,7 @@ impl Running {
                 while stopped.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     shared.disk_space.adjust_ballast();
                     shared.disk_space.on_logged(shared.log_written_bytes.load(Ordering::Relaxed));
+                    shared.disk_space.set_paused(shared.is_paused());
                     shared.disk_space.check();
                 }
             })?;

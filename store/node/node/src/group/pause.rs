@@ -43,7 +43,9 @@ impl Pause {
         self.is_spared = match self.room {
             Room::Ample => false,
             // Without this margin, the first entries after a pause would begin the next one.
-            Room::Tight | Room::Low => self.is_spared && rooms.has_ample_quorum(replicas),
+            Room::Tight | Room::Recovering | Room::Low => {
+                self.is_spared && rooms.has_ample_quorum(replicas)
+            }
             Room::Full | Room::Exhausted => rooms.pauses(replicas, raft.id()),
         };
         bug!(FULL_REPLICA_NEVER_PAUSES, self.is_spared = false);
@@ -108,7 +110,7 @@ fn is_for_catching_up(body: &Body) -> bool {
 #[cfg(test)]
 mod tests {
     use super::Pause;
-    use crate::Room::{Ample, Exhausted, Full, Low, Tight};
+    use crate::Room::{Ample, Exhausted, Full, Low, Recovering, Tight};
     use crate::{Effect, Group, Input, PeerMessage, Room, Rooms};
     use quorate_consensus::raft::{
         self, Body, Config, Configuration, Entry, Message, Payload, Raft, Restored, SnapshotMeta,
@@ -161,6 +163,7 @@ mod tests {
             set_rooms(&mut group, rooms);
             assert_eq!(takes_entry(&mut group, 0), expect, "{rooms:?}");
         };
+        check([Recovering, Ample, Ample], true);
         check([Tight, Ample, Ample], true);
         check([Low, Ample, Ample], true);
         check([Full, Ample, Ample], false);

@@ -55,7 +55,7 @@ impl Pause {
         self.is_spared = match self.room {
             Room::Ample => false,
             // Without this margin, the first updates after a pause would begin the next one.
-            Room::Tight | Room::Low => self.is_spared && can_continue,
+            Room::Tight | Room::Recovering | Room::Low => self.is_spared && can_continue,
             Room::Full | Room::Exhausted => replicas.contains(config.node) && can_continue,
         };
         bug!(FULL_REPLICA_TAKES_UPDATES, self.is_spared = false);
