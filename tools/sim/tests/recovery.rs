@@ -266,6 +266,15 @@ fn each_node_must_report_or_be_lost() {
 }
 
 #[test]
+fn a_paused_survivor_is_an_obstacle_until_the_loss_is_confirmed() {
+    let pause: Change = |_, reports| of(reports, 7, DEFAULT_GROUP).is_paused = true;
+    assert_eq!(plan_for_default(None, &[1, 2], pause), Err(Obstacle::Paused(NodeId(7))));
+
+    let fenced = plan(None, |_, reports| of(reports, 3, DEFAULT_GROUP).is_paused = true);
+    assert_eq!(fenced.map(|plan| plan.is_fenced), Ok(true));
+}
+
+#[test]
 fn recoveries_under_random_faults_violate_nothing() {
     let recovered = |seed| {
         let outcome = run(

@@ -49,6 +49,8 @@ pub struct GroupReport {
     pub is_stranded: bool,
     /// How many lost nodes it rejects.
     pub rejected: usize,
+    /// Whether it ignores its leader, because its node is full.
+    pub is_paused: bool,
 }
 
 /// The reports of the nodes that have responded.
@@ -74,7 +76,7 @@ pub struct Order {
 layout! {
     struct GroupReport {
         term, last, members, has_committed_members, is_redis, has_copy, range_end, leads, has_gap,
-        can_campaign, is_stranded, rejected
+        can_campaign, is_stranded, rejected, is_paused
     }
     struct Order { node, group, last, start, next, passes_on, loss }
 }
@@ -136,6 +138,8 @@ pub enum Obstacle {
     Responds(NodeId),
     /// This node has not reported, and is not named as lost. It may have a better copy.
     Silent(NodeId),
+    /// This node pauses its replica of the default keyspace, so it cannot confirm the loss.
+    Paused(NodeId),
     /// The default keyspace has no majority, and the remaining members are none of the cluster.
     Minority,
     /// It has no majority, and no remaining member has an intact copy of it.
@@ -164,6 +168,11 @@ impl Recovery {
         }
         let mut plan = self.fence(list, &lost, reports);
         self.plan_default(list, &lost, reports, &mut plan)?;
+        if !plan.is_fenced
+            && let Some(id) = paused_member(list, reports)
+        {
+            return Err(Obstacle::Paused(id));
+        }
 
         // Shards are recovered by rising id. This is the keyspace whose higher shards must wait.
         let mut waiting = None;
@@ -306,6 +315,12 @@ fn check_survivors(
     let mut is_majority = 2 * members.difference(lost).count() > members.len();
     bug!(RECOVERED_BY_MINORITY, is_majority = true);
     if is_majority { Ok(()) } else { Err(Obstacle::Minority) }
+}
+
+/// Any member that reports, but learns no change of the list.
+fn paused_member(list: &ClusterMetadata, reports: &Reports) -> Option<NodeId> {
+    let replicas = replicas_of(DEFAULT_GROUP, reports);
+    list.present.keys().copied().find(|id| replicas.get(id).is_some_and(|own| own.is_paused))
 }
 
 fn replicas_of(group: GroupId, reports: &Reports) -> Replicas<'_> {

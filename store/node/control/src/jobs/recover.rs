@@ -45,6 +45,11 @@ pub fn describe_obstacle(cluster: &Cluster<'_>, obstacle: Obstacle) -> String {
             "{} does not respond or has failed, and may have newer data: restart it, or name it, too",
             cluster.name_of(id)
         ),
+        Obstacle::Paused(id) => format!(
+            "{} pauses because its disk is almost full, so it cannot confirm the loss: free space \
+             there, until a quarter more than its reserve is free",
+            cluster.name_of(id)
+        ),
         Obstacle::Minority => {
             format!("the remaining nodes are no majority of the cluster: follow {NEW_CLUSTER}")
         }

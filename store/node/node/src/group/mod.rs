@@ -854,6 +854,7 @@ impl Group {
             can_campaign: raft.can_campaign(),
             is_stranded: raft.is_stranded(),
             rejected: self.reachability.lost_count(),
+            is_paused: self.is_paused(),
         }
     }
 
