@@ -118,6 +118,7 @@ mod tests {
             members: Configuration::default(),
             caught_up: Vec::new(),
             followers: Vec::new(),
+            resigned: Vec::new(),
             damage: None,
             is_paused: false,
             catching_up: Vec::new(),

@@ -76,6 +76,8 @@ pub struct ShardStatus {
     pub caught_up: Vec<NodeId>,
     /// The other members, and the last log index that each of them has. Only known to the leader.
     pub followers: Vec<(NodeId, LogIndex)>,
+    /// The voters that have resigned as leaders recently.
+    pub resigned: Vec<NodeId>,
     /// What this replica still needs from others, because its disk was damaged.
     pub damage: Option<Damage>,
     /// Whether this replica ignores its leader, because its node is full.
@@ -90,6 +92,13 @@ impl ShardStatus {
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.role == Some(Role::Leader)
+    }
+
+    /// A leader that stops tries the nodes in the order of this key: voters first, and among them
+    /// those that have not resigned.
+    #[must_use]
+    pub fn successor_rank(&self, id: NodeId) -> (bool, bool) {
+        (!self.members.is_voter(id), self.resigned.contains(&id))
     }
 
     /// The status of a shard without a leader.
@@ -109,6 +118,7 @@ impl ShardStatus {
             members: Configuration::of_voters(replica.core().replicas().nodes().collect()),
             caught_up: Vec::new(),
             followers: Vec::new(),
+            resigned: Vec::new(),
             damage: replica.status().is_damaged.then_some(Damage::Entries),
             is_paused: false,
             catching_up: Vec::new(),

@@ -510,7 +510,11 @@ impl Running {
         if !status.borrow().is_leader() {
             return;
         }
-        for other in self.handle.members().into_iter().filter(|member| member.id != me) {
+
+        let mut members = self.handle.members();
+        let known = status.borrow().clone();
+        members.sort_by_key(|member| known.successor_rank(member.id));
+        for other in members.into_iter().filter(|member| member.id != me) {
             if shard.transfer_leadership(other.id).is_err() {
                 return;
             }

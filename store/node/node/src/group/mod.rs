@@ -186,6 +186,7 @@ impl Group {
                 .copied()
                 .filter(|id| self.raft.has_caught_up(*id))
                 .collect(),
+            resigned: members.all_voters().filter(|id| self.raft.has_resigned(*id)).collect(),
             members,
             followers: self.raft.followers(),
             damage: self.damage(),

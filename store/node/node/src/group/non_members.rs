@@ -170,11 +170,13 @@ impl NonMembers {
             return raft::Input::ChangeMembers { target };
         }
 
-        let mut successors =
+        let successors =
             target.voters().iter().filter(|id| present.is_voter(**id) && has_caught_up(id));
         let term = Some(raft.term());
         let mut must_hand_over = !target.voters().contains(&raft.id()) && self.handed_over != term;
-        if must_hand_over && let Some(to) = successors.next().copied() {
+        if must_hand_over
+            && let Some(to) = successors.copied().min_by_key(|id| raft.has_resigned(*id))
+        {
             self.handed_over = term;
             return raft::Input::TransferLeadership { to };
         }
@@ -314,13 +316,50 @@ impl NonMembers {
 
 #[cfg(test)]
 mod tests {
+    use super::NonMembers;
     use crate::bugs;
     use crate::messages::redis_messages::ToMachine;
     use crate::{Effect, Group, Input, PeerMessage};
     use quorate_consensus::raft::{
-        Body, Config, Configuration, Entry, Message, Payload, Raft, Restored, SnapshotMeta,
+        self, Body, Config, Configuration, Entry, Message, Payload, Raft, Restored, SnapshotMeta,
     };
     use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
+    use std::sync::Arc;
+
+    #[test]
+    fn a_leaving_leader_hands_over_to_a_resigned_member_only_if_there_is_no_other() {
+        let configuration = Configuration::of_voters([1, 2, 3].map(NodeId).into());
+        let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
+        let restored = Restored { snapshot, ..Restored::default() };
+        let mut leader = Raft::new(Config::new(NodeId(1)), restored, Time(0), 1);
+        let now = Time::from_millis(500);
+        let hear = |member: &mut Raft, from, body| {
+            let message = Message { term: member.term(), body };
+            member.step(now, raft::Input::Message { from: NodeId(from), message }, &mut Vec::new());
+        };
+        let next_step = |member: &Raft| {
+            let mut others = NonMembers { list: Some(Arc::default()), ..NonMembers::default() };
+            others.step_towards(member, Configuration::of_voters([2, 3, 4].map(NodeId).into()))
+        };
+
+        leader.step(now, raft::Input::Tick, &mut Vec::new());
+        hear(&mut leader, 2, Body::PreVoteReply { granted: true, gap_before: Term(0) });
+        for from in [2, 3] {
+            hear(&mut leader, from, Body::VoteReply { granted: true, gap_before: Term(0) });
+        }
+        hear(&mut leader, 2, Body::Resign { in_a_row: 1 });
+
+        for id in [2, 3] {
+            hear(&mut leader, id, Body::AppendAccepted { matched: LogIndex(1) });
+            assert_eq!(next_step(&leader), raft::Input::TransferLeadership { to: NodeId(id) });
+        }
+
+        // A leader that stops has the same preference.
+        let status = Group::new(GroupId(1), leader).status();
+        let mut order = [4, 2, 3].map(NodeId);
+        order.sort_by_key(|id| status.successor_rank(*id));
+        assert_eq!(order, [3, 2, 4].map(NodeId));
+    }
 
     #[test]
     fn a_node_deletes_its_replica_when_it_has_applied_its_removal() {
