@@ -283,8 +283,9 @@ pub enum Effect {
     /// Propose this change of the member list in the default keyspace. Repeated until the list
     /// contains it.
     ChangeMembers { command: MemberCommand },
-    /// The tables of the shard have failed. It serves no more requests.
-    TablesFailed { group: GroupId, detail: Arc<str> },
+    /// The tables of the shard have failed. It serves no more requests. `is_full`: they have
+    /// failed for lack of space.
+    TablesFailed { group: GroupId, detail: Arc<str>, is_full: bool },
     /// This node no longer needs the log up to `upto`, inclusive. Other members may need some of
     /// it.
     CompactLog { group: GroupId, upto: LogIndex, retention: Retention },

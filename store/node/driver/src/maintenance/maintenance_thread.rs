@@ -11,9 +11,10 @@ use crate::runtime::handle::HandleInner;
 use crate::runtime::inbox::Event;
 use crate::runtime::peer_directory::PeerDirectory;
 use crate::runtime::shard_handle::ShardHandle;
-use crate::runtime::shared::{NodeFailure, NodeShared};
+use crate::runtime::shared::NodeShared;
 use quorate_node::{ChunkRequest, Input, LogRequest, SnapshotReader};
 use quorate_storage::{Location, RetentionLimits, WalReader};
+use quorate_table::TableError;
 use quorate_types::{GroupId, LogIndex};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,8 +115,13 @@ impl Maintenance {
 
             self.forget_idle();
             self.limit_log();
+            let done = done.and_then(|()| self.persist_if_due());
+            // Any thread may have found the tables full. Nothing could be dropped from the log now.
+            if self.node.shared.has_full_tables() {
+                self.log.stop();
+            }
             // After an error of the tables, the node has failed.
-            if done.and_then(|()| self.persist_if_due()).is_err() {
+            if done.is_err() {
                 return;
             }
         }
@@ -249,8 +255,8 @@ fn persist_one(maintained: &Maintained, index: LogIndex, shared: &NodeShared) ->
     let input = match &persisted {
         Ok(()) => Input::Durable { group, index },
         Err(error) => {
-            let keyspace = maintained.shard.group.name().into();
-            shared.fail(NodeFailure::Machine { keyspace, detail: error.to_string().into() });
+            let is_full = matches!(error, TableError::Full);
+            shared.fail_tables(&maintained.shard.group.name(), &error.to_string(), is_full);
             Input::MachineFailed { group }
         }
     };

@@ -527,10 +527,9 @@ impl Executor {
                 maintenance.send(MaintenanceJob::Persist { group, index });
             }
             Effect::ChangeMembers { command } => self.propose(command),
-            Effect::TablesFailed { group, detail } => {
-                let keyspace =
-                    self.group(group).map(|shared| shared.name()).unwrap_or_default().into();
-                self.node.shared.fail(NodeFailure::Machine { keyspace, detail });
+            Effect::TablesFailed { group, detail, is_full } => {
+                let keyspace = self.group(group).map(|shared| shared.name()).unwrap_or_default();
+                self.node.shared.fail_tables(&keyspace, &detail, is_full);
             }
 
             Effect::CompactLog { group, upto, retention } => {

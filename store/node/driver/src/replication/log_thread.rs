@@ -189,7 +189,10 @@ impl SharedLog {
         }
 
         let LogWriter { log, exits, shared, .. } = locked.take()?;
-        if let Err(error) = log.close() {
+        if shared.has_full_tables() {
+            // It ends as if it had run out of space itself.
+            report_failure(&exits);
+        } else if let Err(error) = log.close() {
             fail(&error, &exits, &shared);
         }
         None
@@ -460,6 +463,11 @@ fn record_spans(
 fn fail(error: &WalError, exits: &BTreeMap<GroupId, Exit>, shared: &NodeShared) {
     let failure = NodeFailure::Log { detail: error.to_string().into() };
     shared.fail(failure);
+    report_failure(exits);
+}
+
+/// Tells all groups that nothing becomes durable any more.
+fn report_failure(exits: &BTreeMap<GroupId, Exit>) {
     for (inbox, _) in exits.values() {
         inbox.complete(Event::Input(Input::DiskFailed));
     }

@@ -12,7 +12,7 @@ use crate::runtime::job_queue::JobQueue;
 use crate::runtime::membership::MembersChanged;
 use crate::runtime::pool::{Pool, Task};
 use crate::runtime::run_state::RunState;
-use crate::runtime::shared::{GroupShared, NodeFailure, NodeShared};
+use crate::runtime::shared::{GroupShared, NodeShared};
 use crate::runtime::tickets::{self, AwaitedTickets};
 use crate::runtime::waiters::Completion;
 use quorate_consensus::raft::Entry;
@@ -491,11 +491,7 @@ impl Applier {
         }
 
         if let Err(failure) = hosted.machine.step_within(now, job.input, allowance, effects) {
-            let failure = NodeFailure::Machine {
-                keyspace: hosted.group.name().into(),
-                detail: failure.to_string().into(),
-            };
-            self.shared.fail(failure);
+            self.shared.fail_tables(&hosted.group.name(), &failure.to_string(), failure.is_full());
             let group = hosted.group.id;
             self.hosted = None;
             // The connections that wait for tickets get an unknown outcome.

@@ -350,6 +350,7 @@ pub struct NodeShared {
     is_leaving: AtomicBool,
     is_paused: AtomicBool,
     has_log_failed: AtomicBool,
+    has_full_tables: AtomicBool,
     /// Bytes appended to the write-ahead log since the start.
     pub log_len_bytes: AtomicU64,
     /// The space that these writes have taken on the disk, and the size of the log there now.
@@ -426,6 +427,7 @@ impl NodeShared {
             is_leaving: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
             has_log_failed: AtomicBool::new(false),
+            has_full_tables: AtomicBool::new(false),
             log_len_bytes: AtomicU64::new(0),
             log_written_bytes: AtomicU64::new(0),
             log_persisted_bytes: AtomicU64::new(0),
@@ -452,6 +454,21 @@ impl NodeShared {
     /// Whether the log accepts no more writes, or may not have synced earlier ones.
     pub fn has_log_failed(&self) -> bool {
         self.has_log_failed.load(Ordering::SeqCst)
+    }
+
+    /// Whether the log must stop, because tables have failed on a full disk.
+    pub fn has_full_tables(&self) -> bool {
+        self.has_full_tables.load(Ordering::SeqCst)
+    }
+
+    /// Records that the tables of a keyspace have failed. `is_full`: for lack of space.
+    pub fn fail_tables(&self, keyspace: &str, detail: &str, is_full: bool) {
+        let is_low = self.disk_space.is_low_here();
+        let failure = NodeFailure::of_tables(keyspace, detail, is_full, is_low);
+        let stops_log = matches!(failure, NodeFailure::Log { .. });
+        // The failure is recorded before the log stops, and drops its barriers.
+        self.fail(failure);
+        self.has_full_tables.fetch_or(stops_log, Ordering::SeqCst);
     }
 
     /// Records a failure, and wakes those that watch for one. Any thread may call this. It stops
@@ -515,6 +532,17 @@ pub enum NodeFailure {
 }
 
 impl NodeFailure {
+    /// Tables without space stop the log, and the node waits for space. That needs a disk that
+    /// counts as low. Otherwise, the node could not tell when it has space again.
+    fn of_tables(keyspace: &str, detail: &str, is_full: bool, is_low: bool) -> NodeFailure {
+        if is_full && is_low {
+            let detail = format!("no space is left on the disk for keyspace {keyspace}");
+            NodeFailure::Log { detail: detail.into() }
+        } else {
+            NodeFailure::Machine { keyspace: keyspace.into(), detail: detail.into() }
+        }
+    }
+
     /// Whether the node must stop. Otherwise, it continues with reduced function.
     #[must_use]
     pub fn stops_node(&self) -> bool {
@@ -546,6 +574,15 @@ impl NodeFailure {
 mod tests {
     use super::NodeFailure;
     use quorate_types::LogIndex;
+
+    #[test]
+    fn a_node_survives_tables_without_space_on_a_low_disk() {
+        let stops =
+            |is_full, is_low| NodeFailure::of_tables("a", "error", is_full, is_low).stops_node();
+        assert!(!stops(true, true));
+        assert!(stops(true, false));
+        assert!(stops(false, true));
+    }
 
     #[test]
     fn a_survivable_failure_does_not_hide_a_panic() {

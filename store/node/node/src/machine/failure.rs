@@ -16,6 +16,19 @@ pub enum MachineFailure {
     Reopen(OpenError),
 }
 
+impl MachineFailure {
+    /// Whether the cause is a lack of disk space.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        matches!(
+            self,
+            MachineFailure::Tables(TableError::Full)
+                | MachineFailure::Snapshot(SnapshotError::Tables(TableError::Full))
+                | MachineFailure::Reopen(OpenError::Tables(TableError::Full))
+        )
+    }
+}
+
 impl From<TableError> for MachineFailure {
     fn from(source: TableError) -> Self {
         MachineFailure::Tables(source)

@@ -803,7 +803,12 @@ impl Replica {
     }
 
     fn on_tables_failed(&mut self, now: Time, error: &TableError, out: &mut Vec<Effect>) {
-        out.push(Effect::TablesFailed { group: self.id, detail: error.to_string().into() });
+        let is_full = matches!(error, TableError::Full);
+        out.push(Effect::TablesFailed {
+            group: self.id,
+            detail: error.to_string().into(),
+            is_full,
+        });
         self.fail(now, out);
     }
 
