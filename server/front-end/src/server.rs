@@ -263,6 +263,12 @@ impl Server {
         &self.default
     }
 
+    /// Whether this node learns about changes of users. A leader is not enough for that: a node
+    /// whose log has failed still hears its heartbeats.
+    pub(crate) fn follows_users(&self) -> bool {
+        self.default.has_leader() && !self.handle.has_log_failed()
+    }
+
     /// The number of members, as far as this node has applied the log.
     pub fn member_count(&self) -> usize {
         self.default.keyspace.local_view().members().present.len()

@@ -6,7 +6,7 @@
 //! write is applied.
 //!
 //! Without a majority, a password or the token of a new login shows the status of the cluster. For
-//! any other call, a majority must confirm its user first.
+//! any other call, a majority must confirm its user first. A node with a failed log reaches none.
 //!
 //! A call uses the keyspace in its metadata, or else the home of its user, or else the default
 //! keyspace.
@@ -102,7 +102,7 @@ fn may_be_outdated(call: &Rpc, method: Method, principal: &Principal) -> bool {
         _ if matches!(method, Method::Status | Method::MemberList) => false,
         Proof::Unconfirmed(_) => true,
         // Rate limits stay available in a partition.
-        Proof::Password(_) => !call.served.has_leader() && method != Method::ShouldRateLimit,
+        Proof::Password(_) => !call.server.follows_users() && method != Method::ShouldRateLimit,
         _ => false,
     }
 }

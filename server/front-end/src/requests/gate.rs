@@ -45,6 +45,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 
 const ONLY_ROOT: &str = "only a user with the role root can do this";
+const HAS_FAILED: &str = "this node has failed, so it cannot confirm a login: use another node";
 
 /// An HTTP request before the gate. All connections share one router, so this is an extension of
 /// the request.
@@ -246,6 +247,9 @@ impl Caller {
         match right {
             Right::Open => Ok(()),
             Right::Observer => self.as_observer().check(Right::User),
+            _ if self.lacks_confirmation(right) && self.server.handle.has_log_failed() => {
+                Err(refusal(ErrorCode::Unavailable, HAS_FAILED))
+            }
             _ if !self.may(DEFAULT_KEYSPACE, &[Need::Anybody]) => {
                 Err(refusal(ErrorCode::Unauthenticated, LOGIN_REQUIRED))
             }
@@ -260,6 +264,15 @@ impl Caller {
                 denied("the user may not use this keyspace")
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Whether its credentials match, but count for `right` only if the users are up to date.
+    fn lacks_confirmation(&self, right: Right) -> bool {
+        match self.principal.proof {
+            Proof::Unconfirmed(_) => true,
+            Proof::Password(_) => matches!(right, Right::Root | Right::LocalRoot),
+            _ => false,
         }
     }
 
@@ -306,12 +319,12 @@ impl Caller {
             .is_ok()
     }
 
-    /// Whether it has the root role. Without a leader, a password may be out of date, and does not
-    /// count.
+    /// Whether it has the root role. A password does not count while this node misses changes of
+    /// users, because it may be out of date.
     #[must_use]
     pub fn is_root(&self) -> bool {
-        let may_be_outdated = matches!(self.principal.proof, Proof::Password(_))
-            && !self.server.default_keyspace().has_leader();
+        let may_be_outdated =
+            matches!(self.principal.proof, Proof::Password(_)) && !self.server.follows_users();
         !may_be_outdated && self.may(DEFAULT_KEYSPACE, &[Need::Root])
     }
 

@@ -313,6 +313,13 @@ impl Handle {
         self.inner.shared.is_paused()
     }
 
+    /// Whether the log of this node has stopped. The node may still hear its leaders, but it gets
+    /// no more entries until it is restarted.
+    #[must_use]
+    pub fn has_log_failed(&self) -> bool {
+        self.inner.shared.has_log_failed()
+    }
+
     /// The maximum size of a keyspace with etcd keys that declares none.
     #[must_use]
     pub fn quota(&self) -> Quota {
