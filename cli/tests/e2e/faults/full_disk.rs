@@ -3,6 +3,7 @@
 use crate::harness::cluster::{Cluster, launcher, redis_as_root};
 use crate::harness::history::{History, RECORDED};
 use crate::harness::process::{TIMEOUT, wait_until, without_login};
+use crate::harness::web::Web;
 use quorate_client::pb::RangeRequest;
 use quorate_client::{Client, Keys};
 use quorate_processes::SmallDisk;
@@ -39,6 +40,13 @@ fn start_with_small(subdir: &str) -> Option<Cluster> {
     node.data = node.disk().path().with_file_name("large-disk");
     // The first run creates the subdirectory.
     node.flag("--disk-reserve-bytes", "0").start();
+    move_to_small_disk(&mut cluster, 0, subdir);
+    Some(cluster)
+}
+
+/// Restarts a node with one subdirectory of its data on its small disk.
+fn move_to_small_disk(cluster: &mut Cluster, at: usize, subdir: &str) {
+    let node = &mut cluster[at];
     assert!(node.terminate().success());
     let original = node.data.join(subdir);
     let moved = node.disk().path().join(subdir);
@@ -46,7 +54,6 @@ fn start_with_small(subdir: &str) -> Option<Cluster> {
     fs::remove_dir_all(&original).unwrap();
     std::os::unix::fs::symlink(&moved, &original).unwrap();
     node.start();
-    Some(cluster)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -183,6 +190,38 @@ async fn a_full_disk_under_the_tables_ends_the_node_and_loses_nothing() {
     let last = said.lines().last().unwrap();
     assert_eq!(last, "quorate: n1: keyspace default had to stop on this node: the disk is full");
     check_after_freeing_space(&mut cluster, &history).await;
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_whose_log_has_failed_trusts_no_password() {
+    if !SmallDisk::is_possible_or_skip() {
+        return;
+    }
+    let sizes = ["--disk-reserve-bytes", "0", "--segment-bytes", "1048576"];
+    let mut cluster = Cluster::prepare(&launcher().nodes(3).small_disks(64 << 20).flags(&sizes));
+    for (at, node) in cluster.iter_mut().enumerate() {
+        node.data = node.disk().path().with_file_name(format!("large-disk-{at}"));
+    }
+    cluster.start_all();
+    move_to_small_disk(&mut cluster, 2, "log");
+    let writer = Web::as_root(cluster.endpoint(0));
+    let failing = Web::as_root(cluster.endpoint(2));
+    wait_until("it shows its audit log", || failing.send("GET /v1/audit", "").status == 200);
+
+    let put = format!(r#"{{"key": "a2V5", "value": "{}"}}"#, "AAAA".repeat(VALUE_LEN_BYTES));
+    wait_until("its log has failed", || {
+        cluster[2].disk().fill();
+        writer.send("POST /v3/kv/put", &put);
+        cluster[2].log().contains("the log of this node has stopped")
+    });
+    wait_until("the others continue", || writer.send("POST /v3/kv/put", &put).status == 200);
+
+    let refused = failing.send("GET /v1/audit", "");
+    assert!(refused.status == 503 && refused.body.contains("use another node"), "{refused:?}");
+    let read = failing.send("POST /v3/kv/range", r#"{"key": "a2V5", "serializable": true}"#);
+    assert_eq!(read.status, 503);
+    assert_eq!(failing.send("GET /v1/status", "").status, 200);
 }
 
 /// Checks that all acknowledged writes are there, and that the node accepts writes again.
