@@ -36,7 +36,8 @@ pub(crate) async fn dump(
     let mut replicas: Vec<_> = skipped_shards.iter().filter_map(replica).collect();
     let mut backup = keyspace.backup_without(skipped_shards);
     let mut step = backup.next().await?;
-    let mut writer = blocking(move || DumpWriter::with_flavor(out, unix_now(), flavor)).await?;
+    let now = unix_now();
+    let mut writer = blocking(move || DumpWriter::with_flavor(out, now, flavor)).await?;
 
     if let BackupStep::Local { upto } = step {
         let rows = keyspace.local_rows(upto).await.map_err(BackupFailure::Request)?;
@@ -50,6 +51,7 @@ pub(crate) async fn dump(
     let has_leader = keyspace.level().has_leader();
     let mut file = Box::new(Shards {
         writer,
+        now,
         has_leader,
         only_shards,
         first_shards: ShardSet::even(keyspace.declaration().first_shard_count()),
@@ -79,6 +81,8 @@ pub(crate) async fn dump(
 /// A file that gets the rows of one shard after the other. Only one shard is in memory.
 struct Shards {
     writer: DumpWriter<PipeWriter>,
+    /// The file lacks the keys that have expired at this time.
+    now: UnixMs,
     has_leader: bool,
     only_shards: Option<Vec<usize>>,
     /// The shards before any split.
@@ -103,7 +107,7 @@ impl Shards {
                 .add(chunk, is_first)?
                 .map_or(Ok(()), |rows| self.add_shard(number, &*rows, None));
         }
-        let shard = self.rows.merge(chunk, is_first)?;
+        let shard = self.rows.merge(chunk, is_first, self.now)?;
         if is_last { self.writer.add(shard, 0) } else { Ok(()) }
     }
 

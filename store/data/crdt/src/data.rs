@@ -188,14 +188,16 @@ impl MergedData {
         Ok(data)
     }
 
-    /// Adds rows of one complete state to data that has nothing else, each row once. This needs
-    /// little more memory than the dataset. The data can be changed only with tables that contain
-    /// these rows.
+    /// Adds rows of one complete state to data that has nothing else, each row once and in their
+    /// order. A value that has expired before `before_ms` is spilled when the next one begins. So
+    /// this needs little more memory than the live data. The data can be changed only with tables
+    /// that contain these rows.
     ///
     /// # Errors
     /// [`TableError`] if they are damaged. Nothing changed.
-    pub fn restore_rows(&mut self, rows: &Bytes) -> Result<(), TableError> {
+    pub fn restore_rows(&mut self, rows: &Bytes, before_ms: i64) -> Result<(), TableError> {
         for delta in self.decode_rows(rows)? {
+            self.registers.spill_previous(&delta, before_ms);
             self.registers.restore(delta);
         }
         Ok(())

@@ -83,6 +83,8 @@ pub struct Registers {
     loaded: Option<Key>,
     /// The row at which the sweep continues.
     sweep_from: Option<Bytes>,
+    /// The expiry of the value whose rows are being restored.
+    restored_expiry: Option<RegisterId>,
 }
 
 impl Registers {
@@ -102,6 +104,7 @@ impl Registers {
             staged_before_ms: i64::MIN,
             loaded: None,
             sweep_from: None,
+            restored_expiry: None,
         }
     }
 
@@ -740,13 +743,12 @@ impl Registers {
     /// Reads the rows into empty registers, and returns the newest time in them. Values that were
     /// spilled stay so.
     pub fn open(&mut self, tables: &dyn Read) -> Result<u64, TableError> {
-        self.staged_before_ms = rows::expired_before(tables)?;
+        let before_ms = rows::expired_before(tables)?;
+        self.staged_before_ms = before_ms;
         let mut from: Bound<&[u8]> = Bound::Unbounded;
         bug!(LATE_WRITE_UNREAD, from = Bound::Included(&[codec::REGISTER]));
 
         let mut newest = 0;
-        // The expiry of the value whose rows are being read.
-        let mut expiry: Option<RegisterId> = None;
         // The names of the first spilled rows, besides those of values.
         let mut names = Vec::new();
         for row in tables.range(STATE, (from, Bound::Unbounded), Direction::Forward) {
@@ -755,19 +757,13 @@ impl Registers {
             for delta in deltas.map_err(rows::corrupt)? {
                 newest = delta.stamps().map(|stamp| stamp.timestamp.time).fold(newest, u64::max);
 
-                if let Delta::Register { id, .. } = &delta {
-                    let complete =
-                        expiry.take_if(|last| last.key != id.key || last.kind != id.kind);
-                    names.extend(complete.and_then(|last| self.spill_restored(last)));
-                    if id.part == Part::Expiry && rows::are_adjacent(&id.key) {
-                        expiry = Some(id.clone());
-                    }
-                }
+                names.extend(self.spill_previous(&delta, before_ms));
                 names.extend(self.restore(delta));
                 names.truncate(OPENED_TOMBSTONES_MAX);
             }
         }
-        names.extend(expiry.and_then(|last| self.spill_restored(last)));
+        let expiry = self.restored_expiry.take();
+        names.extend(expiry.and_then(|last| self.spill_restored(last, before_ms)));
 
         if names.len() == self.spilled {
             for name in names {
@@ -783,11 +779,23 @@ impl Registers {
         Ok(newest)
     }
 
-    /// Spills a restored value if it had expired. Spills an expiry without a value, and returns its
-    /// name.
-    fn spill_restored(&mut self, expiry: RegisterId) -> Option<DeltaId> {
+    /// Call this before each row is restored, in the order of the rows. If `next` belongs to
+    /// another value, it does [`Registers::spill_restored`] for the previous one.
+    pub fn spill_previous(&mut self, next: &Delta, before_ms: i64) -> Option<DeltaId> {
+        let Delta::Register { id, .. } = next else { return None };
+        let complete =
+            self.restored_expiry.take_if(|last| last.key != id.key || last.kind != id.kind);
+        if id.part == Part::Expiry && rows::are_adjacent(&id.key) {
+            self.restored_expiry = Some(id.clone());
+        }
+        self.spill_restored(complete?, before_ms)
+    }
+
+    /// Spills a restored value if it has expired before `before_ms`. Spills an expiry without a
+    /// value, and returns its name.
+    fn spill_restored(&mut self, expiry: RegisterId, before_ms: i64) -> Option<DeltaId> {
         if let Some(Value::ExpiresAt(at_ms)) = show::value(&self.dataset, &expiry) {
-            if at_ms < self.staged_before_ms {
+            if at_ms < before_ms {
                 self.spill_value(&expiry.key);
             }
             return None;

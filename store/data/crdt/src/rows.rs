@@ -157,7 +157,7 @@ pub fn corrupt(error: DecodeError) -> TableError {
 mod tests {
     use super::{CHUNK_LEN_BYTES, KEY_LEN_MAX_BYTES, rows_since};
     use crate::data::MergedData;
-    use quorate_redis_data::Command;
+    use quorate_redis_data::{Command, UnixMs};
     use quorate_table::{Batch, MemoryTables, Tables};
     use quorate_types::{Bytes, Dot, NodeId, ReplicaId, VersionVector};
 
@@ -219,6 +219,38 @@ mod tests {
                 .state_hash(),
             data.state_hash()
         );
+    }
+
+    /// The hashes have more rows than one chunk.
+    #[test]
+    fn restored_rows_keep_no_expired_values_in_memory() {
+        let replica = ReplicaId { node: NodeId(1), incarnation: 1 };
+        let mut data = MergedData::new(1, "causal");
+        let mut tables = MemoryTables::new();
+        write(&mut data, &tables, replica, 1, "set lasting 1");
+        write(&mut data, &tables, replica, 2, "set later 1 px 5000");
+        for number in 1..=3_000 {
+            write(
+                &mut data,
+                &tables,
+                replica,
+                2 * number + 1,
+                &format!("hset {number} a 1 b 2 c 3"),
+            );
+            write(&mut data, &tables, replica, 2 * number + 2, &format!("pexpire {number} 5"));
+        }
+        save(&mut data, &mut tables);
+
+        let mut restored = MergedData::new(1, "causal");
+        let first = rows_since(&tables, &VersionVector::new(), None).unwrap();
+        let second = rows_since(&tables, &VersionVector::new(), first.next.as_deref()).unwrap();
+        assert!(first.next.is_some() && second.next.is_none());
+        for chunk in [first, second] {
+            restored.restore_rows(&chunk.rows, 100).unwrap();
+            let held = restored.dataset().keys(0, UnixMs(i64::MIN)).count();
+            assert!(held <= 3, "only the last value may have expired, but there are {held}");
+        }
+        assert_eq!(restored.dataset().keys(0, UnixMs(100)).count(), 2);
     }
 
     #[test]

@@ -124,16 +124,22 @@ impl ShardRows {
         Ok(None)
     }
 
-    /// Adds a chunk of a shard without a leader. Returns its data so far.
+    /// Adds a chunk of a shard without a leader. Returns its data so far, which can lack the keys
+    /// that have expired at `now`: while a replica is away, these may not fit into memory.
     ///
     /// # Errors
     /// As above.
-    pub fn merge(&mut self, chunk: &Bytes, is_first: bool) -> Result<&Dataset, TableError> {
+    pub fn merge(
+        &mut self,
+        chunk: &Bytes,
+        is_first: bool,
+        now: UnixMs,
+    ) -> Result<&Dataset, TableError> {
         self.merged.take_if(|_| is_first);
         let data = self.merged.get_or_insert_with(|| {
             Box::new(MergedData::with_seed(DATABASES_DEFAULT, "causal", random_hash_seed()))
         });
-        data.restore_rows(chunk)?;
+        data.restore_rows(chunk, now.0)?;
         Ok(data.dataset())
     }
 }

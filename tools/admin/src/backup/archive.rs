@@ -325,7 +325,8 @@ impl<'a> Archive<'a> {
             let mut rows = ShardRows::default();
             for part in reader.parts_at(at_ms)? {
                 let part = part?;
-                let shard = rows.merge(&part.rows, part.is_first)?;
+                // The file counts the expired keys, so it needs all of them.
+                let shard = rows.merge(&part.rows, part.is_first, UnixMs(i64::MIN))?;
                 if part.is_last {
                     file.add(shard.clone(), UnixMs(cutoff_ms), &is_wanted).map_err(unwritten)?;
                 }
