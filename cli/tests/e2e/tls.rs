@@ -2,7 +2,7 @@
 //! with etcd's.
 
 use crate::harness::cluster::{Cluster, NODES, steady};
-use crate::harness::process::{free_address, run, start, take_turn};
+use crate::harness::process::{free_address, run, start, take_turn, wait_until};
 use crate::pki::{Authority, CertificateOptions};
 use quorate_tls::Identity;
 use std::process::{Command, Output};
@@ -73,13 +73,11 @@ fn a_cluster_with_mutual_tls_serves_whom_it_knows() {
     );
     assert_eq!(without_certificate.status.code(), Some(3), "{}", said(&without_certificate));
     let first = secured.cluster.endpoint(0);
-    let status = run(&[
-        &["status", "--endpoints", first],
-        &good.iter().map(String::as_str).collect::<Vec<_>>()[..],
-    ]
-    .concat());
-    let rows = said(&status).lines().filter(|line| line.ends_with("  up")).count();
-    assert_eq!(rows, NODES, "{}", said(&status));
+    let mut status = vec!["status", "--endpoints", first];
+    status.extend(good.iter().map(String::as_str));
+    wait_until("status shows that all nodes have caught up", || {
+        said(&run(&status)).lines().filter(|line| line.ends_with("  up")).count() == NODES
+    });
     let bench = secured.quorate(good, &["bench", "put", "--count", "50", "--connections", "2"]);
     assert!(bench.status.success(), "{}", said(&bench));
     let other = Authority::new(secured.dir.path(), "other");
