@@ -320,7 +320,7 @@ fn check_survivors(
 /// Any member that reports, but learns no change of the list.
 fn paused_member(list: &ClusterMetadata, reports: &Reports) -> Option<NodeId> {
     let replicas = replicas_of(DEFAULT_GROUP, reports);
-    list.present.keys().copied().find(|id| replicas.get(id).is_some_and(|own| own.is_paused))
+    list.present.keys().copied().find(|id| replicas.get(id).is_some_and(|report| report.is_paused))
 }
 
 fn replicas_of(group: GroupId, reports: &Reports) -> Replicas<'_> {
