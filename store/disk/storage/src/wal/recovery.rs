@@ -9,7 +9,7 @@
 //! | several, before the last segment | entries, because each segment begins with a summary | a [`Loss`] up to its last entry |
 //! | several in the last segment, or the end of the log | anything | a [`Loss`] up to the bound for terms |
 //! | the last batch, without such a proof | nothing, if a power failure has interrupted it | a [doubtful](LossKind::Doubtful) [`Loss`] |
-//! | the same, but only whole [`sectors`] are missing | nothing, unless the disk has lost synced sectors | a [torn](LossKind::Torn) [`Loss`] |
+//! | the same, but only whole sectors are missing | nothing, unless the disk has lost synced sectors | a [torn](LossKind::Torn) [`Loss`] |
 //!
 //! Sectors of an interrupted batch may have reached the disk in any order. Its bytes need not be
 //! erased: the next batch has the same number and place and overwrites its start, and no part of
