@@ -179,8 +179,9 @@ class Machine:
             self.deaths.append(f"does not stop cleanly, but with {self.process.returncode}: {last_line(self.log)}")
 
     def wait_until_started(self):
-        """As `systemctl start quorate` does."""
+        """As `systemctl start quorate` does. From then on, its clients must be served."""
         until(f"{self.name} has told systemd that it is ready", lambda: self.has_started)
+        self.is_in_service = True
 
     def read_notices(self):
         with contextlib.suppress(BlockingIOError):

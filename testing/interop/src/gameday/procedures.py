@@ -154,17 +154,13 @@ def rolling_restart(cluster):
 def replace_disks(cluster):
     """Gives each node an empty disk in turn."""
     check_status(cluster)
-    machines = cluster.serving()
-    for machine in machines:
+    for machine in cluster.serving():
         cluster.operate(f"quorate status --may-stop {machine.name}")
         machine.stop()
         machine.wipe_disk()
         machine.start()
         machine.wait_until_started()
         remove_lost_member(cluster, machine)
-
-    for machine in machines:
-        machine.wait_until_ready()
 
 
 @procedure(refusal_if_degraded=r"does not respond|is down|quorum", warnings="member-", once=True)
