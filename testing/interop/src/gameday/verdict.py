@@ -281,7 +281,8 @@ class Run:
                 self.cluster.operate(command.replace("NODE", self.cluster.serving()[0].host))
             except Failed as error:
                 # A `status` also exits with 1 if it has worked, and shows a problem.
-                shows_problem = re.match(r"quorate (\S+ )?status", command) and " quorate: " not in str(error)
+                has_own_error = re.search(r" quorate: (?!the backup is behind or fails)", str(error))
+                shows_problem = re.match(r"quorate (\S+ )?status", command) and not has_own_error
                 if not shows_problem:
                     self.report("advice", finding["kind"], str(error))
 
