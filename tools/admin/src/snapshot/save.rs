@@ -3,7 +3,7 @@
 use super::{KEYSPACES_FILE, file_name, retention};
 use crate::api::Api;
 use crate::load::dumps;
-use crate::survey::keyspaces;
+use crate::survey::{Survey, keyspaces};
 use quorate_backup::SUM_LEN_BYTES;
 use quorate_client::{Client, SnapshotOptions};
 use quorate_command::confirmation::Confirmation;
@@ -176,11 +176,8 @@ impl Args {
 
     /// Adds what to do if the command has a password that no majority can confirm.
     async fn explain(&self, failure: Failure) -> Failure {
-        let lacks_majority = async || {
-            self.stale_shards()
-                .await
-                .is_ok_and(|all| all.iter().any(|(name, _)| name == DEFAULT_KEYSPACE))
-        };
+        let lacks_majority =
+            async || self.stale_shards().await.iter().any(|(name, _)| name == DEFAULT_KEYSPACE);
         if self.connection.user.is_none() || !lacks_majority().await {
             return failure;
         }
@@ -204,7 +201,7 @@ impl Args {
             ));
         }
         let mut saved = Saved { keyspace, file: PathBuf::new(), len_bytes, gaps };
-        self.note_stale_shards(std::slice::from_mut(&mut saved)).await?;
+        self.note_stale_shards(std::slice::from_mut(&mut saved)).await;
         saved.file = self.destination(saved.gaps != Gaps::default());
         put_in_place(part, &saved.file).map_err(failed)?;
         Ok(saved)
@@ -240,7 +237,7 @@ impl Args {
             put_in_place(file, &part.path().join(&name)).map_err(failed)?;
             saved.push(Saved { keyspace: keyspace.clone(), file: name.into(), len_bytes, gaps });
         }
-        self.note_stale_shards(&mut saved).await?;
+        self.note_stale_shards(&mut saved).await;
 
         let text = toml::to_string(&BTreeMap::from([("keyspace", declarations)]));
         let text =
@@ -265,40 +262,47 @@ impl Args {
     }
 
     /// Adds the gaps that did not make the transfer fail.
-    async fn note_stale_shards(&self, saved: &mut [Saved]) -> Result<(), Failure> {
-        let stale = self.stale_shards().await?;
+    async fn note_stale_shards(&self, saved: &mut [Saved]) {
+        let stale = self.stale_shards().await;
         for Saved { keyspace, gaps, .. } in saved {
             let own = stale
                 .iter()
                 .filter(|(name, number)| name == keyspace && !gaps.missing.contains(number));
             gaps.stale.extend(own.map(|(_, number)| number));
         }
-        Ok(())
     }
 
     /// The keyspace and the number of each shard that [may be stale](may_be_stale) for longer than
     /// an election takes.
-    async fn stale_shards(&self) -> Result<BTreeSet<(String, u32)>, Failure> {
-        let api = Api::new(&self.connection)?;
-        let look = async || {
-            // etcd has neither.
-            let health = api.get::<Health>("/v1/health").await.ok()?;
-            let status = api.get::<NodeStatus>("/v1/status").await.ok()?;
-            let mut stale = BTreeSet::new();
-            for of in &health.keyspaces {
-                let Some(own) = status.keyspace(&of.name) else { continue };
-                let shards =
-                    of.shards.iter().filter(|shard| may_be_stale(&health, &own.declaration, shard));
-                stale.extend(shards.map(|shard| (of.name.clone(), shard.number)));
-            }
-            Some(stale)
-        };
-        let first = look().await.unwrap_or_default();
+    async fn stale_shards(&self) -> BTreeSet<(String, u32)> {
+        let first = self.find_stale_shards().await.unwrap_or_default();
         if first.is_empty() {
-            return Ok(first);
+            return first;
         }
         tokio::time::sleep(RETRY_PAUSE).await;
-        Ok(look().await.map(|second| &first & &second).unwrap_or(first))
+        match self.find_stale_shards().await {
+            Some(second) => &first & &second,
+            None => first,
+        }
+    }
+
+    /// Asks each node itself. The health that one node reports can still count a member that has
+    /// died seconds ago. `None` if no node reports, as with etcd.
+    async fn find_stale_shards(&self) -> Option<BTreeSet<(String, u32)>> {
+        let survey = Survey::take(&self.connection).await;
+        let mut stale = BTreeSet::new();
+        for of in &survey.health.keyspaces {
+            let Some(report) = survey.statuses().find_map(|status| status.keyspace(&of.name))
+            else {
+                continue;
+            };
+            let is_stale =
+                |shard: &&ShardHealth| may_be_stale(&survey.health, &report.declaration, shard);
+            stale.extend(
+                of.shards.iter().filter(is_stale).map(|shard| (of.name.clone(), shard.number)),
+            );
+        }
+        survey.is_known().then_some(stale)
     }
 
     fn client(&self, endpoints: &[String], keyspace: &str) -> Result<Client, Failure> {
