@@ -97,22 +97,23 @@ class Bank(Application):
 
     def __init__(self, cluster):
         super().__init__(cluster)
-        # For each node: the last count of its transfers, and the number of the step that has returned it.
-        self.counted = collections.defaultdict(lambda: (0, -1))
+        self.acknowledged = set()
 
     def step(self, client, node, number):
+        # Each transfer has a counter of its own. One that has timed out can still count after later ones.
+        transfer = f"{node}:{number}"
         source, target = random.sample(self.accounts, 2)
-        *_, count = client.pipeline().decrby(source, 5).incrby(target, 5).incr(f"transfers:{node}").execute()
-
-        # Only this client writes its counter. Each step between the two has failed, and may have counted.
-        last_count, last_number = self.counted[node]
-        if not 1 <= count - last_count <= number - last_number:
-            self.violations.append(f"{number - last_number} transfers have changed a count from {last_count} to {count}")
-        self.counted[node] = count, number
+        client.pipeline().decrby(source, 5).incrby(target, 5).hincrby("transfers", transfer).execute()
+        self.acknowledged.add(transfer)
         self.violations.extend(self.check(client))
 
     def audit(self):
-        return self.check(self.cluster.redis(self.user))
+        client = self.cluster.redis(self.user)
+        counts = {transfer.decode(): int(count) for transfer, count in client.hgetall("transfers").items()}
+        for transfer in sorted(self.acknowledged | counts.keys()):
+            if counts.get(transfer) != 1:
+                yield f"the transfer {transfer} has counted {counts.get(transfer, 0)} times"
+        yield from self.check(client)
 
     def check(self, client):
         total = sum(int(balance or 0) for balance in client.mget(self.accounts))
