@@ -13,6 +13,6 @@ mod proc;
 pub use cores::{cores, set_cores};
 pub use ports::ReservedPort;
 pub use proc::{
-    CpuTime, Memory, Process, cgroup_memory_limit_bytes, machine_memory_bytes, run_queue_delay,
+    CpuTime, Memory, Process, available_memory_bytes, machine_memory_bytes, run_queue_delay,
     tcp_segments, thread_cpu_time,
 };

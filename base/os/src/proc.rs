@@ -4,7 +4,9 @@
 #[cfg(target_os = "macos")]
 pub use crate::macos::machine_memory_bytes;
 use procfs_core::process::{LimitValue, Limits, Schedstat, Stat, Status};
-use procfs_core::{ExplicitSystemInfo, FromRead, FromReadSI, KernelStats, ProcessCGroups};
+use procfs_core::{
+    ExplicitSystemInfo, FromRead, FromReadSI, KernelStats, ProcessCGroup, ProcessCGroups,
+};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -119,16 +121,31 @@ pub fn machine_memory_bytes() -> Option<u64> {
     size_bytes(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")
 }
 
-/// The memory limit of this process's control groups, if there is one. Only supports version 2.
-pub fn cgroup_memory_limit_bytes() -> Option<u64> {
-    let groups: ProcessCGroups = Process::current().read("cgroup").ok()?;
-    let own = groups.into_iter().find(|group| group.hierarchy == 0)?.pathname;
-    let limit = |group: &Path| {
-        let text =
-            fs::read_to_string(Path::new("/sys/fs/cgroup").join(group).join("memory.max")).ok()?;
-        text.trim().parse().ok()
+/// The memory of this machine, or the limit of this process's control groups if that is less.
+#[must_use]
+pub fn available_memory_bytes() -> Option<u64> {
+    let groups = Process::current().read::<ProcessCGroups>("cgroup").ok();
+    let limit = groups.and_then(|groups| cgroup_limit_bytes(Path::new("/sys/fs/cgroup"), &groups));
+    machine_memory_bytes().into_iter().chain(limit).min()
+}
+
+/// The lowest memory limit of these groups and their parents, of version 1 or 2.
+fn cgroup_limit_bytes(root: &Path, groups: &ProcessCGroups) -> Option<u64> {
+    let lowest = |group: &ProcessCGroup| {
+        let (root, file) = match group.hierarchy {
+            0 => (root.to_path_buf(), "memory.max"),
+            _ if group.controllers.iter().any(|name| name == "memory") => {
+                (root.join("memory"), "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        let limit = |group: &Path| -> Option<u64> {
+            fs::read_to_string(root.join(group).join(file)).ok()?.trim().parse().ok()
+        };
+        // In a container, the root can be the own group, although its path is that on the host.
+        Path::new(group.pathname.strip_prefix('/')?).ancestors().filter_map(limit).min()
     };
-    Path::new(own.strip_prefix('/')?).ancestors().filter_map(limit).min()
+    groups.0.iter().filter_map(lowest).min()
 }
 
 /// The total time in which the calling thread was ready to run but did not run.
@@ -186,6 +203,30 @@ mod tests {
         assert!(process.open_file_limit() > Some(process.open_file_count().expect("files") as u64));
         // Rust programs ignore SIGPIPE, which is signal 13.
         assert_ne!(process.ignored_signals().expect("signals") & (1 << 12), 0);
+    }
+
+    #[test]
+    fn control_groups_of_both_versions_limit_the_memory() {
+        use procfs_core::FromRead;
+
+        let root = std::env::temp_dir().join(format!("quorate-cgroups-{}", std::process::id()));
+        for (dir, file, limit) in [
+            ("a", "memory.max", "700"),
+            ("a/b", "memory.max", "max"),
+            ("memory", "memory.limit_in_bytes", "900"),
+            ("memory/a", "memory.limit_in_bytes", "500"),
+        ] {
+            std::fs::create_dir_all(root.join(dir)).expect("a temporary directory");
+            std::fs::write(root.join(dir).join(file), limit).expect("a temporary file");
+        }
+        let limit = |groups: &str| {
+            let groups = super::ProcessCGroups::from_read(groups.as_bytes()).expect("valid lines");
+            super::cgroup_limit_bytes(&root, &groups)
+        };
+
+        let limits = ["0::/a/b", "4:memory:/a\n0::/", "4:memory:/host/x", "3:cpu:/a"].map(limit);
+        std::fs::remove_dir_all(&root).expect("it was created above");
+        assert_eq!(limits, [Some(700), Some(500), Some(900), None]);
     }
 
     #[test]

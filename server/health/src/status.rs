@@ -182,6 +182,12 @@ pub struct DeletedReplica {
 }
 
 impl NodeStatus {
+    /// Whether one of its replicas pauses, because the node is full.
+    pub(crate) fn is_paused(&self) -> bool {
+        let mut shards = self.keyspaces.iter().flat_map(|keyspace| &keyspace.shards);
+        shards.any(|shard| shard.replica.as_ref().is_some_and(|replica| replica.is_paused))
+    }
+
     #[must_use]
     pub fn keyspace(&self, name: &str) -> Option<&KeyspaceStatus> {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)

@@ -49,6 +49,9 @@ impl Check {
                 Err(CallError::data_loss("alarm activated: CORRUPT"))
             }
             Check::DataCorruption | Check::SerializableRead => read(server, Freshness::Local).await,
+            Check::LinearizableRead if server.handle.is_paused() => Err(CallError::unavailable(
+                "this node pauses, because its disk or its memory is full: see `quorate status`",
+            )),
             Check::LinearizableRead => {
                 let view = default.view(Freshness::Linearizable, RequestOptions::default()).await;
                 view.map(drop).map_err(|failure| error::failure(failure, false))

@@ -1,4 +1,4 @@
-//! Checks whether there is memory for more data.
+//! Checks whether this node has memory for the writes of its own clients.
 //!
 //! A store that never evicts keys must reject writes before the system kills the process for its
 //! memory use. This would hit all replicas, because they have the same data. Redis' setting for
@@ -8,11 +8,14 @@
 //! The process keeps the memory of deleted data, and uses it for new data. So after deletions,
 //! writes are accepted until the data is as large again as when the limit was reached.
 //!
+//! This is the last guard. Before it acts, the room of all replicas decides whether a shard grows
+//! (ADR 74).
+//!
 //! Caches evict keys instead of rejecting writes, also to free memory for other keyspaces (see
 //! [`CacheBudget`]).
 
 use crate::accounts::Accounts;
-use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
+use quorate_os::{Process, available_memory_bytes};
 use quorate_redis_data::{
     CacheBudget, CacheShare, MemoryMeter, ProcessMemory, Reservations, ShardUsage,
 };
@@ -78,6 +81,8 @@ struct Inner {
     since: Instant,
     /// In bytes; 0 means no limit.
     max: AtomicU64,
+    /// The value of [`MemoryMeter::allowance_bytes`].
+    allowance_bytes: AtomicU64,
     is_full: AtomicBool,
     /// Whether it was logged that caches shrink.
     has_shrunk: AtomicBool,
@@ -97,8 +102,7 @@ struct Inner {
 impl Default for Memory {
     /// 75 % of the memory of the machine or of this process's control group.
     fn default() -> Memory {
-        let all = machine_memory_bytes().into_iter().chain(cgroup_memory_limit_bytes()).min();
-        Memory::new(all.unwrap_or(0) / 4 * 3)
+        Memory::new(available_memory_bytes().unwrap_or(0) / 4 * 3)
     }
 }
 
@@ -119,6 +123,7 @@ impl Memory {
             accounts,
             since: Instant::now(),
             max,
+            allowance_bytes: AtomicU64::new(0),
             is_full,
             has_shrunk: AtomicBool::new(false),
             cache_share,
@@ -152,6 +157,7 @@ impl Memory {
     /// It applies with the next [`Memory::poll`], which is due at once.
     pub(crate) fn set_max(&self, max: u64) {
         self.0.max.store(max, Ordering::Relaxed);
+        self.set_allowance(0);
         self.0.accounts.set_memory_limit(max);
         self.0.due_ms.store(0, Ordering::Relaxed);
     }
@@ -199,7 +205,10 @@ impl Memory {
             data: shards.iter().map(|shard| shard.len_bytes).sum(),
             evictable: evictable.map(|shard| shard.len_bytes).sum(),
         };
-        let is_full = usage.is_full(max, at_limit);
+        let is_full = usage.is_full(
+            if max == 0 { 0 } else { max.saturating_add(self.allowance_bytes()) },
+            at_limit,
+        );
         if !self.0.is_full.swap(is_full, Ordering::Relaxed) && is_full {
             tracing::warn!(
                 max,
@@ -239,6 +248,14 @@ impl MemoryMeter for Memory {
     fn release(&self, len_bytes: u64, grown_bytes: u64) {
         self.grow(grown_bytes);
         self.0.running.fetch_sub(len_bytes, Ordering::Relaxed);
+    }
+
+    fn allowance_bytes(&self) -> u64 {
+        self.0.allowance_bytes.load(Ordering::Relaxed)
+    }
+
+    fn set_allowance(&self, allowance_bytes: u64) {
+        self.0.allowance_bytes.store(allowance_bytes, Ordering::Relaxed);
     }
 
     fn dispose(&self, garbage: Box<dyn Send>) {

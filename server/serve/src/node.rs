@@ -6,6 +6,7 @@ use crate::maintenance::MaintenanceArgs;
 use crate::open_files::OpenFiles;
 use crate::ready::{announce, notify_systemd, unless_paused};
 use crate::redis_port::RedisArgs;
+use crate::restart::Start;
 use crate::server_auth::ServerAuthArgs;
 use crate::server_tls::ServerTlsArgs;
 use crate::serving::{self, Served, StopSignals, with_redis};
@@ -307,10 +308,19 @@ impl Args {
             me.client_urls = ports.client_urls(tls.is_some(), me.peer_address());
         }
         config.memory_meter = Some(Arc::new(serving.memory.clone()));
+        config.available_memory_bytes = quorate_os::available_memory_bytes();
         // The nodes of `quorate up` get other peer ports at each start.
         config.guards_address &= !self.until_stdin_closes;
 
-        let Some(running) = restart::start(config, &mut stop).await? else { return Ok(()) };
+        let running = match restart::start(config, &mut stop).await? {
+            Start::Running(running) => *running,
+            Start::Stopped => return Ok(()),
+            Start::NoMemory { available_bytes } => {
+                // Clients should try another node at once.
+                drop((ports, redis));
+                return restart::wait_for_memory(available_bytes, &mut stop).await;
+            }
+        };
         let handle = running.handle().clone();
         if !running.may_serve() {
             // Clients should try another node at once.

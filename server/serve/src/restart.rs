@@ -1,17 +1,29 @@
 //! Starts a node, and starts it again when that repairs it. Neither needs a supervisor.
 
+use crate::ready::notify_systemd;
 use crate::serving::StopSignals;
 use quorate_command::failure::Failure;
-use quorate_driver::{NodeConfig, Running, StartError};
+use quorate_driver::{NodeConfig, OpenError, Running, StartError};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::time::Duration;
 
-/// Starts the node. One that rejoins waits until a majority runs. `None` if the process must stop
-/// before.
-pub(crate) async fn start(
-    config: NodeConfig,
-    stop: &mut StopSignals,
-) -> Result<Option<Running>, Failure> {
+/// How often a node that waits for memory looks whether its container has grown.
+const MEMORY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How a start has ended, unless it has failed.
+pub(crate) enum Start {
+    Running(Box<Running>),
+    /// The process was told to stop.
+    Stopped,
+    /// The data does not fit into this much memory, and was unloaded.
+    NoMemory {
+        available_bytes: u64,
+    },
+}
+
+/// Starts the node. One that rejoins waits until a majority runs.
+pub(crate) async fn start(config: NodeConfig, stop: &mut StopSignals) -> Result<Start, Failure> {
     let (started, waiting) = tokio::sync::oneshot::channel();
     let attempts = move || loop {
         match quorate_driver::start(&config) {
@@ -21,10 +33,37 @@ pub(crate) async fn start(
     };
     // The runtime would wait for a thread of its own when the process ends.
     std::thread::Builder::new().name("start".to_owned()).spawn(attempts)?;
-    tokio::select! {
+    let outcome = tokio::select! {
         biased;
-        outcome = waiting => outcome.expect("a start does not panic").map(Some).map_err(|error| Failure::new(error.to_string())),
-        stopped = stop.wait(&[]) => stopped.map(|()| None),
+        outcome = waiting => outcome.expect("a start does not panic"),
+        stopped = stop.wait(&[]) => return stopped.map(|()| Start::Stopped),
+    };
+
+    match outcome {
+        Ok(running) => Ok(Start::Running(Box::new(running))),
+        Err(StartError::Open(error @ OpenError::NoMemory { available_bytes, .. })) => {
+            tracing::error!("{error}");
+            notify_systemd(&format!("STATUS={error}"));
+            Ok(Start::NoMemory { available_bytes })
+        }
+        Err(error) => Err(Failure::new(error.to_string())),
+    }
+}
+
+/// Starts the program again once it has more than `available_bytes` of memory. An exit would make a
+/// supervisor repeat the same start, which reads the whole disk each time.
+pub(crate) async fn wait_for_memory(
+    available_bytes: u64,
+    stop: &mut StopSignals,
+) -> Result<(), Failure> {
+    let has_grown = async {
+        while quorate_os::available_memory_bytes() <= Some(available_bytes) {
+            tokio::time::sleep(MEMORY_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        () = has_grown => Err(execute_again()),
+        stopped = stop.wait(&[]) => stopped,
     }
 }
 

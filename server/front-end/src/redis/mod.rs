@@ -25,7 +25,7 @@ use crate::outcome::{self, Outcome};
 use crate::passwords::Passwords;
 use quorate_consensus::raft;
 use quorate_driver::{BackupFailure, Handle, Keyspace};
-use quorate_node::declaration::{DATABASES_MAX, Data, Durability, Level};
+use quorate_node::declaration::{DATABASES_MAX, Durability, Level};
 use quorate_node::{RedisStatus, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::rdb::Flavor;
@@ -143,17 +143,12 @@ impl Inner {
     }
 
     fn usage(&self) -> Vec<ShardUsage> {
-        // Deleted keyspaces need memory, too.
-        let keyspaces =
-            self.handle.hosted_keyspaces().filter(|keyspace| keyspace.data() == Data::Redis);
-        keyspaces.flat_map(|keyspace| keyspace.redis_usage().collect::<Vec<_>>()).collect()
+        self.handle.redis_usage()
     }
 }
 
-/// Only a leader evicts further keys when the node is full.
 fn evicts(keyspace: &Keyspace) -> bool {
-    keyspace.level().has_leader()
-        && keyspace.declaration().eviction().is_some_and(|eviction| eviction.policy.evicts())
+    !keyspace.declaration().needs_free_memory()
 }
 
 /// The shards that clients see. A keyspace without leaders looks like one shard, because every node

@@ -168,10 +168,12 @@ fn behind(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Opti
     let shards = keyspaces.iter().flat_map(|keyspace| &keyspace.shards);
     let all: Vec<&Behind<'_>> = shards.filter_map(|shard| shard.behind.get(name)).collect();
     // A full node lags because it pauses, and has a finding of its own.
-    let disk =
-        cluster.members.get(name).and_then(|member| member.status).map(|status| &status.disk);
     let is_full =
-        disk.is_some_and(|disk| disk.free_bytes.is_some_and(|free| free < disk.reserve_bytes));
+        cluster.members.get(name).and_then(|member| member.status).is_some_and(|status| {
+            let disk = &status.disk;
+            disk.free_bytes.is_some_and(|free| free < disk.reserve_bytes)
+                || status.memory.is_full && status.is_paused()
+        });
     if all.is_empty() || is_full {
         return None;
     }

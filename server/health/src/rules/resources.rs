@@ -106,20 +106,28 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
     let evictable = status.evictable_bytes();
     let max = memory.max_bytes.filter(|_| !limited.is_empty());
     let raise = |finding: Finding| {
-        let command =
-            format!("redis-cli config set maxmemory {}", resident.saturating_add(resident / 2));
+        let finding = finding.affecting(limited.iter().copied());
+        let higher = resident.saturating_add(resident / 2);
+        // The system would kill a node whose limit is above what its machine has.
+        if memory.limit_bytes.is_some_and(|limit| higher > limit / 4 * 3) {
+            return finding.fix("free -h", format!("on {name}: add memory. Or delete keys"));
+        }
         let advice =
             format!("on {name}, if it has the memory; also set --memory-limit. Or delete keys");
-        finding.affecting(limited.iter().copied()).fix(command, advice)
+        finding.fix(format!("redis-cli config set maxmemory {higher}"), advice)
     };
     let usage = |limit| format!("it uses {} of {}", bytes(resident), bytes(limit));
 
     if let Some(max) = max.filter(|_| memory.is_full) {
         let problem = format!("{name} has reached its memory limit: {}.", usage(max));
-        let impact = format!(
-            "{name} refuses writes that add data to {}, with the error OOM.",
-            list(&limited)
-        );
+        let impact = if status.is_paused() {
+            format!("{name} pauses until it has more memory. Its clients must use other nodes.")
+        } else {
+            format!(
+                "{name} refuses writes that add data to {}, with the error OOM.",
+                list(&limited)
+            )
+        };
         return Some(raise(
             Finding::new(Kind::MemoryFull, Severity::Critical, problem).impact(impact),
         ));

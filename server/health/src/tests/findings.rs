@@ -600,6 +600,15 @@ fn a_paused_node_reports_its_disk_and_no_missing_leader() {
 }
 
 #[test]
+fn a_node_that_pauses_for_its_memory_says_so() {
+    let mut world = World::new(3, &[PLAYERS]);
+    world.node(2).memory.is_full = true;
+    world.replica(2, 1).is_paused = true;
+    assert_eq!(world.findings(), "critical memory-full n2");
+    assert!(world.health().findings[0].impact.starts_with("n2 pauses"));
+}
+
+#[test]
 fn summaries_say_what_all_clients_get() {
     let mut world = World::new(3, &[PLAYERS]);
     (1..=3).for_each(|node| world.node(node).memory.is_full = true);

@@ -18,7 +18,7 @@ use quorate_health::status::{
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
 use quorate_membership::{ClusterMetadata, Task, Withheld};
-use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
+use quorate_os::{Process, available_memory_bytes};
 use quorate_redis_server::{AccountUsage, Store};
 use quorate_types::Lock;
 use std::collections::BTreeMap;
@@ -307,9 +307,9 @@ fn memory(server: &Server) -> MemoryStatus {
     };
     MemoryStatus {
         resident_bytes: Process::current().memory().ok().map(|memory| memory.resident_bytes),
-        limit_bytes: machine_memory_bytes().into_iter().chain(cgroup_memory_limit_bytes()).min(),
+        limit_bytes: available_memory_bytes(),
         max_bytes: Some(limit.max()).filter(|max| *max > 0),
-        is_full: limit.is_full(),
+        is_full: limit.is_full() || server.handle.own_memory_is_full(),
         full_in_s: None,
         data_bytes: server.redis.usage().iter().map(|shard| shard.len_bytes).sum(),
         storage_bytes: server.handle.storage_memory_bytes(),

@@ -91,7 +91,9 @@ pub use execution::prefetch::TOGETHER;
 pub use execution::wait::{Served, Waiting};
 pub use failure::known as errors;
 pub use inspect::{DatabaseSize, Held};
-pub use limits::cache_budget::{CacheBudget, CacheShare, CacheUsage, ProcessMemory, ShardUsage};
+pub use limits::cache_budget::{
+    CacheBudget, CacheShare, CacheUsage, ProcessMemory, ShardUsage, usable_memory_bytes,
+};
 pub use limits::eviction_policy::{Eviction, EvictionPolicy};
 pub use limits::request_budget::RequestLimit;
 pub use limits::write_limits::{

@@ -12,6 +12,7 @@ quorate_types::bugs! {
     UNDO_IGNORES_SELECTION, "undo-ignores-selection", "An undo of some keys deletes all others.";
     // Room.
     PAUSED_MEMBER_AWAITED, "paused-member-awaited", "A full member that pauses counts as up, so its shards are never repaired.";
+    BUFFERS_COUNT_AS_DATA, "buffers-count-as-data", "A node reports its memory as full because of buffers, although its data fits.";
     // Damaged disks.
     NEEDED_MEMBER_RETIRED, "needed-member-retired", "The id of a replaced disk is retired, although a Raft group has no majority without it.";
     RETURNED_DISK_IGNORED, "returned-disk-ignored", "A replaced member whose disk has returned stays replaced, and shards wait for its successor.";

@@ -1,4 +1,4 @@
-//! What a node accepts while a disk of the cluster is almost full.
+//! What a node knows about the room of all members, and accepts while a disk is almost full.
 //!
 //! **Problem:** on a full disk, the log cannot continue, so nothing can be deleted either.
 //!
@@ -10,6 +10,7 @@
 //! A pause saves space only if there is something to store. So a node that falls below its reserve
 //! first has a small allowance. In an idle cluster, it stays a replica and serves its clients.
 
+use crate::memory::{Measurement, Memory};
 use quorate_node::{Room, Rooms};
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,8 @@ use std::time::Duration;
 /// A member with a low disk reports this ten times per second. Without a report for this time, it
 /// no longer counts.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
+/// A node whose room has become ample reports that this often, so that no refusal outlasts it.
+const AMPLE_REPORTS: u32 = 3;
 /// One delete may use this fraction (1/n) of the free space, because tables write a value several
 /// times and there are other deletes.
 const DELETE_SHARE: u64 = 3;
@@ -59,18 +62,29 @@ impl Allowance {
 /// What a node whose room is not ample sends to the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Report {
-    pub room: Room,
+    pub disk: Room,
+    pub memory: Room,
     /// The maximum size of the values that one delete may remove.
     pub max_delete_len_bytes: u64,
 }
 
-/// What one node knows about the disks of the cluster. Sizes are in bytes.
+impl Report {
+    fn room(self) -> Room {
+        self.disk.max(self.memory)
+    }
+}
+
+/// What one node knows about the disks and the memory of the cluster. Sizes are in bytes.
 pub struct Disks {
     me: NodeId,
     /// The free space on the fullest disk of this node. `None` if it is unknown, or there is no
     /// disk.
     free_bytes: Option<u64>,
+    /// The room of that disk.
     room: Room,
+    memory: Memory,
+    /// For how many more ticks this node reports, if its room is ample.
+    reports_left: u32,
     /// What the log has written since the start of this node.
     logged_bytes: u64,
     allowance: Option<Allowance>,
@@ -93,6 +107,8 @@ impl Disks {
             me,
             free_bytes: None,
             room: Room::Ample,
+            memory: Memory::default(),
+            reports_left: 0,
             logged_bytes: 0,
             allowance: None,
             is_paused: false,
@@ -125,6 +141,13 @@ impl Disks {
         self.update_rooms();
     }
 
+    /// Records a measurement of this node's memory. Returns its allowance beyond its limit.
+    pub(crate) fn on_memory(&mut self, measurement: Measurement<'_>, may_pause: bool) -> u64 {
+        let allowance_bytes = self.memory.on_measured(measurement, may_pause);
+        self.update_rooms();
+        allowance_bytes
+    }
+
     /// The log has written this much since the start of this node. The next measurement uses that.
     pub fn on_logged(&mut self, logged_bytes: u64) {
         self.logged_bytes = logged_bytes;
@@ -137,37 +160,57 @@ impl Disks {
 
     /// Another member has sent its [`Disks::report`]. Returns whether it has just become full.
     pub fn on_report(&mut self, now: Time, member: NodeId, report: Report) -> bool {
-        let was_full = self.rooms.of(member).is_full();
+        let was_full = self.others.get(&member).is_some_and(|(_, old)| old.room().is_full());
         self.others.insert(member, (now, report));
         self.update_rooms();
-        report.room.is_full() && !was_full
+        report.room().is_full() && !was_full
     }
 
     /// Forgets the members that no longer report. `silent` are those that do not respond.
     pub fn on_tick(&mut self, now: Time, silent: BTreeSet<NodeId>) {
         self.others.retain(|_, (at, _)| now.since(*at) < OTHERS_TIMEOUT);
         self.silent = silent;
+        self.reports_left = match self.own().room() {
+            Room::Ample => self.reports_left.saturating_sub(1),
+            _ => AMPLE_REPORTS + 1,
+        };
         self.update_rooms();
     }
 
     fn update_rooms(&mut self) {
-        let others = self.others.iter().map(|(id, (_, report))| (*id, report.room));
-        let limited: BTreeMap<NodeId, Room> =
-            others.chain([(self.me, self.room)]).filter(|(_, room)| *room != Room::Ample).collect();
+        let mut rooms = Rooms::default();
+        self.reports().for_each(|(id, report)| rooms.insert(id, report.disk, report.memory));
         // While all members have room, silence decides nothing, and need not wake the shards.
-        let silent = if limited.is_empty() { BTreeSet::new() } else { self.silent.clone() };
+        if rooms != Rooms::default() {
+            rooms.silent.clone_from(&self.silent);
+        }
 
-        let rooms = Rooms { limited, silent };
         if *self.rooms != rooms {
             self.rooms = Arc::new(rooms);
         }
     }
 
+    /// The newest reports of the other members, and that of this node.
+    fn reports(&self) -> impl Iterator<Item = (NodeId, Report)> {
+        let others = self.others.iter().map(|(id, (_, report))| (*id, *report));
+        others.chain([(self.me, self.own())])
+    }
+
+    fn own(&self) -> Report {
+        let max_delete_len_bytes = self.free_bytes.unwrap_or(0) / LOW_DELETE_SHARE;
+        Report { disk: self.room, memory: self.memory.room(), max_delete_len_bytes }
+    }
+
     /// What this node must send to the others, if anything.
     #[must_use]
     pub fn report(&self) -> Option<Report> {
-        let max_delete_len_bytes = self.free_bytes.unwrap_or(0) / LOW_DELETE_SHARE;
-        (self.room != Room::Ample).then_some(Report { room: self.room, max_delete_len_bytes })
+        Some(self.own()).filter(|own| own.room() != Room::Ample || self.reports_left > 0)
+    }
+
+    /// Whether the memory of this node is so full that its replicas pause where they can.
+    #[must_use]
+    pub fn is_memory_full_here(&self) -> bool {
+        self.memory.room() >= Room::Full
     }
 
     /// Whether less than the reserve is free on this node.
@@ -186,9 +229,8 @@ impl Disks {
     /// these nodes are `paused`. `None`: no limit, because no disk is known.
     #[must_use]
     pub fn max_delete_len_bytes(&self, paused: &[NodeId]) -> Option<u64> {
-        let others = self.others.iter().map(|(id, (_, report))| (*id, *report));
-        let reports = others.chain(self.report().map(|report| (self.me, report)));
-        let full = reports.filter(|(id, report)| report.room.is_full() && !paused.contains(id));
+        let full =
+            self.reports().filter(|(id, report)| report.disk.is_full() && !paused.contains(id));
 
         let here = self.free_bytes.map(|free_bytes| free_bytes / DELETE_SHARE);
         full.map(|(_, report)| report.max_delete_len_bytes).chain(here).min()
@@ -252,7 +294,7 @@ mod tests {
         let mut check = |is_paused, measured, expect: Option<Room>| {
             disks.set_paused(is_paused);
             disks.on_measured(Some(160 << 20), measured);
-            assert_eq!(disks.report().map(|report| report.room), expect);
+            assert_eq!(disks.report().map(|report| report.disk), expect);
         };
         check(false, Room::Full, Some(Room::Low));
         check(false, Room::Tight, Some(Room::Tight));
@@ -262,9 +304,22 @@ mod tests {
     }
 
     #[test]
+    fn a_node_reports_that_its_room_is_ample_again() {
+        let mut disks = Disks::new(NodeId(1));
+        let mut tick = |measured| {
+            disks.on_measured(Some(160 << 20), measured);
+            disks.on_tick(Time(0), BTreeSet::new());
+            disks.report().map(|report| report.disk)
+        };
+        assert_eq!([Room::Ample, Room::Tight].map(&mut tick), [None, Some(Room::Tight)]);
+        let ample = Some(Room::Ample);
+        assert_eq!([Room::Ample; 4].map(tick), [ample, ample, ample, None]);
+    }
+
+    #[test]
     fn the_lowest_disk_limits_deletes_while_it_reports_and_does_not_pause() {
         let other = NodeId(2);
-        let report = |room| Report { room, max_delete_len_bytes: 100 };
+        let report = |disk| Report { disk, memory: Room::Ample, max_delete_len_bytes: 100 };
         let state = |disks: &Disks| (disks.rooms().full_member(), disks.max_delete_len_bytes(&[]));
         let mut disks = Disks::new(NodeId(1));
         disks.on_measured(Some(9_000), Room::Ample);

@@ -12,6 +12,7 @@
 
 use crate::disk::{self, Disks};
 use crate::liveness::Liveness;
+use crate::memory::Measurement;
 use quorate_membership::failure_detector::{self, Detector, MemberState, PhiThreshold};
 use quorate_membership::{ClusterMetadata, KnownMembers};
 use quorate_node::declaration::DEFAULT_GROUP;
@@ -77,7 +78,7 @@ pub enum Effect {
         member: NodeId,
         ahead_ms: i64,
     },
-    DiskBecameLow {
+    BecameFull {
         member: NodeId,
     },
 }
@@ -184,14 +185,26 @@ impl Monitor {
 
         let silent = self.suspected();
         self.disks.on_tick(now, silent);
-        if let Some(disk::Report { room, max_delete_len_bytes }) = self.disks.report() {
+        if let Some(disk::Report { disk, memory, max_delete_len_bytes }) = self.disks.report() {
             for to in self.others() {
                 out.push(Effect::Send {
                     to,
-                    message: PeerMessage::LowDisk { room, max_delete_len_bytes },
+                    message: PeerMessage::Room { disk, memory, max_delete_len_bytes },
                 });
             }
         }
+    }
+
+    /// Records a measurement of this node's memory. Returns how far writes may take the process
+    /// beyond its limit, in bytes.
+    pub fn on_memory(&mut self, measurement: Measurement<'_>, metadata: &ClusterMetadata) -> u64 {
+        let rooms = self.disks.rooms();
+        // While its own room is ample, this node would count for the quorum.
+        let may_pause = rooms.memory.contains_key(&self.me)
+            && metadata
+                .configuration(DEFAULT_GROUP)
+                .is_some_and(|members| rooms.has_quorum_with_memory(&members));
+        self.disks.on_memory(measurement, may_pause)
     }
 
     /// When [`Monitor::tick`] is due. It changes only with the calls that have effects.
@@ -215,7 +228,7 @@ impl Monitor {
             PeerMessage::Probe(_)
                 | PeerMessage::Links(_)
                 | PeerMessage::WallClock { .. }
-                | PeerMessage::LowDisk { .. }
+                | PeerMessage::Room { .. }
         )
     }
 
@@ -246,9 +259,13 @@ impl Monitor {
                     out.push(Effect::Send { to: from, message });
                 }
             }
-            PeerMessage::LowDisk { room, max_delete_len_bytes } => {
-                if self.disks.on_report(now, from, disk::Report { room, max_delete_len_bytes }) {
-                    out.push(Effect::DiskBecameLow { member: from });
+            PeerMessage::Room { disk, memory, max_delete_len_bytes } => {
+                if self.disks.on_report(
+                    now,
+                    from,
+                    disk::Report { disk, memory, max_delete_len_bytes },
+                ) {
+                    out.push(Effect::BecameFull { member: from });
                 }
             }
             _ => unreachable!("the message is for a shard"),

@@ -84,6 +84,9 @@ pub struct NodeConfig {
     /// Refuses Redis commands that create more data than there is memory for. `None`: there is no
     /// limit.
     pub memory_meter: Option<Arc<dyn MemoryMeter>>,
+    /// The memory of the machine or container, in bytes. A start does not load more data than fits
+    /// into it. `None`: it is unknown.
+    pub available_memory_bytes: Option<u64>,
     /// How many files and sockets the node may open, without those of its clients. `None`: as many
     /// as it needs.
     pub open_files_max: Option<usize>,

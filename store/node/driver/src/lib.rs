@@ -86,6 +86,7 @@ pub use requests::jobs::IncompatibleKeys;
 pub use requests::keyspace::{Freshness, Keyspace, RequestOptions};
 pub use requests::quota::ConnectionPermits;
 pub use requests::redis::{Backup, Pending, RedisOptions, SessionPosition};
+pub use requests::room::FullReplica;
 pub use requests::watch_stream::{WatchSender, WatchStream};
 pub use runtime::actors::{help_before_sleep, help_if_overdue};
 pub use runtime::handle::{Handle, LogCounters};

@@ -120,6 +120,7 @@ quorate_types::bugs! {
     FULL_REPLICA_TAKES_UPDATES, "full-replica-takes-updates", "A full replica without a leader takes the updates of a shard that continues to grow.";
     ANY_FULL_NODE_COUNTS, "any-full-node-counts", "A full node stops the growth of shards that it does not keep.";
     FULL_REPLICA_IGNORED, "full-replica-ignored", "A shard grows although its replicas are full.";
+    FULL_MEMORY_IGNORED, "full-memory-ignored", "A shard grows although the memory of its replicas is full.";
     FULL_REPLICA_NEVER_PAUSES, "full-replica-never-pauses", "A full replica takes the entries of a shard that continues to grow.";
     FULL_LEADER_STAYS, "full-leader-stays", "A full leader does not hand over, although its shard continues to grow.";
     SILENT_REPLICA_STANDS_IN, "silent-replica-stands-in", "A full replica pauses although the others have no quorum that responds.";

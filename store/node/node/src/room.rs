@@ -6,12 +6,12 @@
 //! **Idea:** every node learns the [`Room`] of all members, and [`Rooms::decide`] looks at the
 //! replicas of one shard. If a quorum of them has clearly more room, the full ones pause, and the
 //! shard continues without them. Otherwise, it keeps all copies, and refuses to grow. The rule
-//! knows no sizes, so it does not depend on the kind of resource.
+//! knows no sizes, so it is the same for disks and for memory.
 //!
 //! **Invariant:** a node without a replica has no say, not even the one that got the request. A
 //! shard grows only while all its full replicas pause, or are [about to](Room::Low).
 //!
-//! Source: ADR 68.
+//! Source: ADR 68 and 74.
 
 use quorate_consensus::raft::Configuration;
 use quorate_types::{NodeId, bug, layout};
@@ -77,10 +77,15 @@ impl Room {
 /// The room of the members, as one node knows it. It is advice: no guarantee depends on it.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Rooms {
-    /// The members whose room is not ample.
+    /// The members whose room is not ample. Memory counts here only from [`Room::Full`] on, because
+    /// a node can use it up to its limit, and still stand in for another one.
     pub limited: BTreeMap<NodeId, Room>,
     /// The members that do not respond. Their room helps no shard.
     pub silent: BTreeSet<NodeId>,
+    /// The members whose memory is not ample.
+    pub memory: BTreeMap<NodeId, Room>,
+    /// Those of them whose memory is full, while their disk is not.
+    pub lacks_only_memory: BTreeSet<NodeId>,
 }
 
 /// Whether a shard accepts writes that add data. It always accepts the others.
@@ -92,6 +97,14 @@ pub enum Growth {
 }
 
 impl Rooms {
+    /// Adds what a member has reported.
+    pub fn insert(&mut self, id: NodeId, disk: Room, memory: Room) {
+        let room = if memory >= Room::Full { disk.max(memory) } else { disk };
+        self.limited.extend((room != Room::Ample).then_some((id, room)));
+        self.memory.extend((memory != Room::Ample).then_some((id, memory)));
+        self.lacks_only_memory.extend((memory.is_full() && !disk.is_full()).then_some(id));
+    }
+
     #[must_use]
     pub fn of(&self, id: NodeId) -> Room {
         self.limited.get(&id).copied().unwrap_or_default()
@@ -104,24 +117,61 @@ impl Rooms {
     /// Any member that is full.
     #[must_use]
     pub fn full_member(&self) -> Option<NodeId> {
-        self.full_members().next()
+        self.full_members().chain(self.lacks_only_memory.iter().copied()).next()
     }
 
-    /// Decides for a shard with these replicas. Learners count, because they store all data.
+    /// Decides by their disks for a shard with these replicas. Learners count, because they store
+    /// all data.
     #[must_use]
     pub fn decide(&self, replicas: &Configuration, has_leader: bool) -> Growth {
-        let mut full = self.full_members().find(|id| replicas.contains(*id));
-        bug!(ANY_FULL_NODE_COUNTS, full = self.full_member());
+        let has_full_disk = |id: &NodeId| !self.lacks_only_memory.contains(id);
+        let mut full = self.full_members().filter(has_full_disk).find(|id| replicas.contains(*id));
+        bug!(ANY_FULL_NODE_COUNTS, full = self.full_members().find(has_full_disk));
         bug!(FULL_REPLICA_IGNORED, full = None);
 
-        let can_continue = || match has_leader {
-            true => self.has_ample_quorum(replicas),
-            false => self.has_stand_ins(replicas),
-        };
         match full {
-            Some(id) if !can_continue() => Growth::Refused(id),
+            Some(id) if !self.can_continue(replicas, has_leader, |_| true) => Growth::Refused(id),
             _ => Growth::Admitted,
         }
+    }
+
+    /// Decides by their memory for a shard that needs some to grow. The write is from a client of
+    /// `me`. That node checks its own memory for each request, which is more recent than its room.
+    #[must_use]
+    pub fn decide_memory(&self, me: NodeId, replicas: &Configuration, has_leader: bool) -> Growth {
+        let stops_growth = |id: NodeId, room: Room| {
+            // A replica goes on to its pause only if it is clearly smaller than the others. Once it
+            // pauses, it counts as down, and they can use all of their memory.
+            let is_suitable = |other| room >= Room::Full || !self.memory.contains_key(&other);
+            let is_full = room.is_full() && id != me && replicas.contains(id);
+            is_full && !self.can_continue(replicas, has_leader, is_suitable)
+        };
+        let mut full = self.memory.iter().find(|(id, room)| stops_growth(**id, **room));
+        bug!(FULL_MEMORY_IGNORED, full = None);
+        full.map_or(Growth::Admitted, |(id, _)| Growth::Refused(*id))
+    }
+
+    /// Whether a quorum of these members has ample room on disk and in memory.
+    #[must_use]
+    pub fn has_quorum_with_memory(&self, members: &Configuration) -> bool {
+        self.can_continue(members, true, |id| !self.memory.contains_key(&id))
+    }
+
+    /// Whether a shard can do without its full replicas, if only suitable ones stand in.
+    fn can_continue(
+        &self,
+        replicas: &Configuration,
+        has_leader: bool,
+        is_suitable: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let stands_in = |id| self.can_stand_in(id) && is_suitable(id);
+        if has_leader {
+            return replicas.has_quorum(stands_in);
+        }
+
+        let is_full = |id: &NodeId| self.of(*id).is_full() && !self.silent.contains(id);
+        let full = replicas.members().filter(is_full).count();
+        replicas.members().filter(|id| stands_in(*id)).count() >= full.max(1)
     }
 
     /// Whether a Raft group with these replicas continues without this one.
@@ -133,15 +183,13 @@ impl Rooms {
     /// Whether a Raft group with these replicas can do without its full ones.
     #[must_use]
     pub fn has_ample_quorum(&self, replicas: &Configuration) -> bool {
-        replicas.has_quorum(|id| self.can_stand_in(id))
+        self.can_continue(replicas, true, |_| true)
     }
 
     /// Whether a shard without a leader has a replica with ample room for each full one that
     /// responds, and at least one. It needs no majority, but must not give up most of its copies.
     pub(crate) fn has_stand_ins(&self, replicas: &Configuration) -> bool {
-        let is_full = |id: &NodeId| self.of(*id).is_full() && !self.silent.contains(id);
-        let full = replicas.members().filter(is_full).count();
-        replicas.members().filter(|id| self.can_stand_in(*id)).count() >= full.max(1)
+        self.can_continue(replicas, false, |_| true)
     }
 
     /// Whether this member can do the work of a full one.
@@ -153,7 +201,7 @@ impl Rooms {
 
 #[cfg(test)]
 mod tests {
-    use super::Room::{Ample, Exhausted, Full, Tight};
+    use super::Room::{Ample, Exhausted, Full, Low, Tight};
     use super::{Configuration, Growth, NodeId, Room, Rooms};
 
     #[test]
@@ -168,7 +216,8 @@ mod tests {
         let replicas = Configuration::of_voters([1, 2, 3].map(NodeId).into());
         let grows = |all: [Room; 4], silent: &[u64]| {
             let limited = (1..).map(NodeId).zip(all).filter(|(_, room)| *room != Ample).collect();
-            let rooms = Rooms { limited, silent: silent.iter().copied().map(NodeId).collect() };
+            let silent = silent.iter().copied().map(NodeId).collect();
+            let rooms = Rooms { limited, silent, ..Rooms::default() };
             rooms.decide(&replicas, false) == Growth::Admitted
         };
 
@@ -181,6 +230,31 @@ mod tests {
         assert!(!grows([Full, Tight, Ample, Ample], &[3]));
     }
 
+    /// The nodes 1 to 3 vote, and 4 has no replica.
+    #[test]
+    fn memory_stops_a_shard_unless_one_replica_is_clearly_smaller() {
+        let replicas = Configuration::of_voters([1, 2, 3].map(NodeId).into());
+        let check = |memory: [Room; 4], at: u64, refused_by: Option<u64>, paused: &[u64]| {
+            let mut rooms = Rooms::default();
+            (1..).zip(memory).for_each(|(id, room)| rooms.insert(NodeId(id), Ample, room));
+            let expect = refused_by.map(NodeId).map_or(Growth::Admitted, Growth::Refused);
+            assert_eq!(rooms.decide_memory(NodeId(at), &replicas, true), expect, "{memory:?}");
+            assert_eq!(rooms.decide(&replicas, true), Growth::Admitted, "etcd keys need no memory");
+
+            let pausing: Vec<u64> =
+                (1..=4).filter(|id| rooms.pauses(&replicas, NodeId(*id))).collect();
+            assert_eq!(pausing, paused, "{memory:?}");
+        };
+
+        check([Tight, Tight, Tight, Exhausted], 1, None, &[]);
+        check([Low, Ample, Ample, Ample], 4, None, &[]);
+        check([Low, Tight, Ample, Ample], 4, Some(1), &[]);
+        check([Low, Tight, Low, Ample], 1, Some(3), &[]);
+        check([Full, Tight, Tight, Ample], 4, None, &[1]);
+        check([Full, Low, Tight, Ample], 4, Some(2), &[1]);
+        check([Full, Full, Ample, Ample], 4, Some(1), &[]);
+    }
+
     /// The nodes 1 to 3 vote, 4 is a learner, and 5 has no replica.
     #[test]
     fn a_shard_grows_if_an_ample_quorum_can_do_without_its_full_replicas() {
@@ -188,7 +262,8 @@ mod tests {
         let replicas = Configuration::new(voters, Vec::new(), vec![NodeId(4)]);
         let check = |all: [Room; 5], silent: &[u64], refused_by: Option<u64>, paused: &[u64]| {
             let limited = (1..).map(NodeId).zip(all).filter(|(_, room)| *room != Ample).collect();
-            let rooms = Rooms { limited, silent: silent.iter().copied().map(NodeId).collect() };
+            let silent = silent.iter().copied().map(NodeId).collect();
+            let rooms = Rooms { limited, silent, ..Rooms::default() };
             let expect = refused_by.map(NodeId).map_or(Growth::Admitted, Growth::Refused);
             assert_eq!(rooms.decide(&replicas, true), expect, "{all:?}");
 

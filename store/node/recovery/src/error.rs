@@ -21,6 +21,13 @@ pub enum OpenError {
     /// The rows of a keyspace are not valid for its state machine.
     #[error("keyspace {keyspace}: {source}")]
     Machine { keyspace: String, source: quorate_kv::OpenError },
+    /// The Redis data is larger than the memory that the machine or container has, in bytes.
+    #[error(
+        "the data of this node does not fit into its {} MiB of memory, which were used up while it loaded keyspace \
+         {keyspace}. Nothing was deleted. Give it more memory; see docs/operating/data.md",
+        available_bytes >> 20
+    )]
+    NoMemory { keyspace: String, available_bytes: u64 },
     /// The directory has data but no log.
     #[error("the log is missing, and with it the votes and entries that this node acknowledged")]
     LogMissing,

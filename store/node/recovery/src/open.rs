@@ -230,8 +230,11 @@ fn open_keyspaces(
     }
 
     for keyspace in declarations.hosted().filter(|keyspace| keyspace.id != DEFAULT_GROUP) {
-        opener.open(keyspace, &mut log, &mut shards, &mut now, &mut seed)?;
+        let opened = opener.open(keyspace, &mut log, &mut shards, &mut now, &mut seed);
+        opener.loading.check(&keyspace.name)?;
+        opened?;
     }
+    opener.loading.end();
     let Shards { groups, replicas } = shards;
     skipped::check(&opener.plan.crash_recovery.newly_skipped, &groups, &replicas)?;
 

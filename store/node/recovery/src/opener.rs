@@ -1,6 +1,7 @@
 //! Opens the shards of a keyspace from their tables and their log.
 
 use crate::error::OpenError;
+use crate::load_limit::Loading;
 use crate::log::Log;
 use crate::opened::{OpenedGroup, OpenedReplica};
 use crate::plan::Plan;
@@ -63,6 +64,7 @@ pub(crate) struct Opener {
     /// The log of a shard whose records are all lost, if there can be one.
     pub(crate) unknown: Option<RecoveredGroup>,
     pub(crate) damage: Vec<String>,
+    pub(crate) loading: Loading,
     /// The updates that damaged replicas have had. Functions that read tables add to it.
     pub(crate) missing: Arc<Mutex<BTreeMap<GroupId, VersionVector>>>,
 }
@@ -78,6 +80,7 @@ impl Opener {
         Opener {
             unknown: recovered.remove(&UNKNOWN_GROUPS),
             damage: damage.iter().map(ToString::to_string).collect(),
+            loading: Loading::begin(plan.load_limit.clone()),
             plan,
             engine,
             recovered,
@@ -140,6 +143,7 @@ impl Opener {
             ids.iter()
                 .zip(tables)
                 .map(|(id, tables)| {
+                    let tables = this.loading.watch(tables);
                     this.replica(keyspace, *id, tables, now, seed()).map_err(failed)
                 })
                 .collect()
@@ -369,10 +373,11 @@ impl Opener {
         let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
         let (tables, offers) = match self.spaces.entry(keyspace.id) {
             Entry::Occupied(space) => space.into_mut(),
-            Entry::Vacant(space) => space.insert((
-                shard_tables::sharded(&self.engine, keyspace).map_err(failed)?,
-                Offers::default(),
-            )),
+            Entry::Vacant(space) => {
+                let tables = self.engine.open(&keyspace.id.0.to_string()).map_err(failed)?;
+                let tables = shard_tables::divide(keyspace, self.loading.watch(tables));
+                space.insert((tables.map_err(failed)?, Offers::default()))
+            }
         };
         let me = self.plan.me;
         let keyspace = keyspace.clone();

@@ -1,5 +1,6 @@
 //! The settings for opening a node.
 
+use crate::load_limit::LoadLimit;
 use quorate_consensus::raft::Config;
 use quorate_kv::KvOptions;
 use quorate_kv::watch::HubOptions;
@@ -42,4 +43,6 @@ pub struct Plan {
     pub allows_data_loss: bool,
     /// How the node handles log entries at which it may die.
     pub crash_recovery: CrashRecovery,
+    /// `None`: a start loads all Redis data, however large it is.
+    pub load_limit: Option<LoadLimit>,
 }

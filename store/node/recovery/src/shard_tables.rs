@@ -18,7 +18,10 @@ pub(crate) fn sharded(
     divide(keyspace, engine.open(&keyspace.id.0.to_string())?)
 }
 
-fn divide(keyspace: &Keyspace, tables: Box<dyn Tables>) -> Result<ShardedTables, TableError> {
+pub(crate) fn divide(
+    keyspace: &Keyspace,
+    tables: Box<dyn Tables>,
+) -> Result<ShardedTables, TableError> {
     ShardedTables::open(tables, if keyspace.level.has_leader() { &PAGE_TABLES } else { &[] })
 }
 

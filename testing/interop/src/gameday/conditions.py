@@ -150,9 +150,11 @@ def half_memory(cluster, machine):
     """The node restarts with half the memory."""
     machine.stop()
     machine.memory_bytes //= 2
+    machine.knows_memory = True
     machine.start()
     yield
     machine.stop()
+    machine.knows_memory = False
     machine.memory_bytes *= 2
     machine.start()
 

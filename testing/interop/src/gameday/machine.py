@@ -102,6 +102,8 @@ class Machine:
         self.etc = self.dir / "etc"
         self.disk = self.dir / "disk"
         self.memory_bytes = MEMORY_BYTES
+        # Whether its node sees that as the size of the machine. Otherwise, it knows only `memory-limit`.
+        self.knows_memory = False
         # Further variables for its node and for commands.
         self.variables = {}
         self.process = None
@@ -142,6 +144,9 @@ class Machine:
 
     def command(self, line):
         mounts = {self.etc: "/etc/quorate", self.mounted: "/var/lib/quorate", self.dir / "backups": "/var/backups/quorate"}
+        if self.knows_memory:
+            (self.dir / "meminfo").write_text(f"MemTotal: {self.memory_bytes >> 10} kB\n")
+            mounts[self.dir / "meminfo"] = "/proc/meminfo"
         setup = "".join(f"mount --bind '{source}' {target}\n" for source, target in mounts.items())
         # The variables of the operator's shell do not reach the machine.
         environment = ["env", "-i", f"PATH={os.environ['PATH']}", *map("=".join, self.variables.items())]

@@ -8,11 +8,12 @@
 use super::RedisSession;
 use crate::failure::Failure;
 use crate::observe::audit;
+use quorate_driver::FullReplica;
 use quorate_node::declaration::DATABASES_MAX;
 use quorate_redis_data::{Command, Group, Request, ResourceLimit, Response, Rights, Watched};
 use quorate_redis_server::{CommandFailure, is_maxmemory, root_error};
 use quorate_resp::Reply;
-use quorate_types::{Bytes, GroupId, NodeId, RequestFailure};
+use quorate_types::{Bytes, GroupId, RequestFailure};
 
 /// The result of [`RedisSession::admit`]. Most requests need no follow-up.
 pub(super) type Admission = Result<Option<Box<FollowUp>>, CommandFailure>;
@@ -28,7 +29,7 @@ pub(super) struct FollowUp {
     /// Scripts, whose calls can be denied.
     scripts: Vec<(usize, Command)>,
     /// The member that keeps scripts from adding data.
-    full: Option<NodeId>,
+    full: Option<FullReplica>,
 }
 
 impl FollowUp {
@@ -44,7 +45,7 @@ impl FollowUp {
 pub(super) enum Rejection {
     Failed(CommandFailure),
     /// It may add data to a shard that cannot grow, because this member is full.
-    Full(NodeId),
+    Full(FullReplica),
     /// It moves or copies a key to another keyspace.
     OtherKeyspace,
 }
@@ -84,10 +85,15 @@ impl RedisSession {
                 self.record_refusal(Some(position), command, Failure::of_command(failure));
                 failure.reply()
             }
-            Rejection::Full(full) => {
+            Rejection::Full(FullReplica { member, lacks: lacks @ ResourceLimit::Memory }) => {
+                self.record_refusal(Some(position), command, Failure::out_of_memory());
+                let advice = advice(lacks, &self.store.handle.metadata().name_of(member));
+                Reply::error(format!("{}{advice}", lacks.reason()))
+            }
+            Rejection::Full(FullReplica { member, lacks: ResourceLimit::Disk }) => {
                 let failure = CommandFailure::DiskAlmostFull;
                 self.record_refusal(Some(position), command, Failure::of_command(failure));
-                let full = self.store.handle.metadata().name_of(full);
+                let full = self.store.handle.metadata().name_of(member);
                 Reply::error(format!("{failure}: free disk space on {full}, or delete keys"))
             }
             Rejection::OtherKeyspace => Reply::error(
@@ -167,7 +173,7 @@ impl RedisSession {
             if command.spec().group == Group::Script
                 && let Some(full) = keyspace.full_replica_for(command)
             {
-                command.note_resource_limit(ResourceLimit::Disk);
+                command.note_resource_limit(full.lacks);
                 follow_up.get_or_insert_default().full = Some(full);
             }
             if let Some(kind) = audit::of_command(command, declared.audit) {
@@ -210,7 +216,11 @@ impl RedisSession {
 
         let Some(follow_up) = follow_up else { return };
         if let Some(full) = follow_up.full {
-            name_full_member(replies, &self.store.handle.metadata().name_of(full));
+            name_full_member(
+                replies,
+                full.lacks,
+                &self.store.handle.metadata().name_of(full.member),
+            );
         }
 
         let replies = match &mut replies[..] {
@@ -273,18 +283,23 @@ fn name_quota(reply: &mut Reply, quota_bytes: u64) {
 }
 
 /// Adds the member to the errors of scripts that could not add data. A shard knows no names.
-fn name_full_member(replies: &mut [Reply], member: &str) {
+fn name_full_member(replies: &mut [Reply], lacks: ResourceLimit, member: &str) {
     for reply in replies {
         match reply {
-            Reply::Array(replies) => name_full_member(replies, member),
-            Reply::Error(text)
-                if root_error(text).starts_with(ResourceLimit::Disk.reason().as_bytes()) =>
-            {
-                let advice = format!(" Free disk space on {member}, or delete keys");
-                *text = [&text[..], advice.as_bytes()].concat().into();
+            Reply::Array(replies) => name_full_member(replies, lacks, member),
+            Reply::Error(text) if root_error(text).starts_with(lacks.reason().as_bytes()) => {
+                *text = [&text[..], advice(lacks, member).as_bytes()].concat().into();
             }
             _ => {}
         }
+    }
+}
+
+/// What to do about a full member, as a sentence that begins with a space.
+fn advice(lacks: ResourceLimit, member: &str) -> String {
+    match lacks {
+        ResourceLimit::Memory => format!(" Give {member} more memory, or delete keys"),
+        ResourceLimit::Disk => format!(" Free disk space on {member}, or delete keys"),
     }
 }
 

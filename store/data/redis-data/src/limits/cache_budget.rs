@@ -45,6 +45,13 @@ impl ProcessMemory {
     }
 }
 
+/// How large a process may be with its data, if its machine or container has this much memory.
+/// The rest is needed to serve requests at all.
+#[must_use]
+pub fn usable_memory_bytes(available_bytes: u64) -> u64 {
+    available_bytes - available_bytes / 16
+}
+
 /// How much of its declared size a cache may use, in millionths.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct CacheShare(pub u32);

@@ -40,6 +40,15 @@ pub trait MemoryMeter: fmt::Debug + Send + Sync {
     /// `grown_bytes`.
     fn release(&self, _len_bytes: u64, _grown_bytes: u64) {}
 
+    /// How far writes may take the process beyond its limit, in bytes. It is 0 unless the cluster
+    /// could continue without this node: then the node must reach its pause, and not refuse them.
+    fn allowance_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Sets [`MemoryMeter::allowance_bytes`].
+    fn set_allowance(&self, _allowance_bytes: u64) {}
+
     /// Frees large data that was deleted. Another thread may do that.
     fn dispose(&self, _garbage: Box<dyn Send>) {}
 
@@ -139,7 +148,8 @@ impl WriteLimits {
         let copies = (ROW_COPIES * copied) as u64;
         let memory_bytes = state.memory_bytes();
         let reusable = self.most_bytes.saturating_sub(memory_bytes);
-        let free = (max.saturating_sub(used) + reusable).min(max.saturating_sub(memory_bytes));
+        let limit = max.saturating_add(meter.allowance_bytes());
+        let free = (limit.saturating_sub(used) + reusable).min(limit.saturating_sub(memory_bytes));
 
         let evicts = self.eviction.is_some_and(|eviction| eviction.policy.evicts());
         let added = memory_bytes.saturating_sub(self.before_bytes);

@@ -701,11 +701,11 @@ impl Executor {
                 tracing::info!(member, confirmed, "a member does not respond");
             }
             monitor::Effect::ClockChanged { member, ahead_ms } => self.log_clock(member, ahead_ms),
-            monitor::Effect::DiskBecameLow { member } => {
+            monitor::Effect::BecameFull { member } => {
                 let member = self.node.peer_directory.name_of(member);
                 tracing::error!(
                     member,
-                    "the disk of a member is almost full: each shard continues without it, or rejects writes that add data"
+                    "the disk or the memory of a member is almost full: each shard continues without it, or rejects writes that add data"
                 );
             }
         }

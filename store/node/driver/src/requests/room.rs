@@ -1,38 +1,85 @@
-//! Applies [`Rooms::decide`] to the shards that a write uses, and refuses requests while this node
-//! pauses.
+//! Measures the memory of this node, applies [`Rooms::decide`] to the shards that a write uses, and
+//! refuses requests while this node pauses.
 
 use crate::requests::keyspace::Keyspace;
+use crate::runtime::handle::Handle;
 use crate::runtime::shard_handle::ShardHandle;
-use quorate_node::declaration::DEFAULT_GROUP;
+use quorate_control::Measurement;
+use quorate_node::declaration::{DEFAULT_GROUP, Data};
 use quorate_node::{Growth, Rooms};
-use quorate_redis_data::{Command, Group};
+use quorate_redis_data::{Command, Group, ResourceLimit, ShardUsage};
 use quorate_types::{NodeId, RequestFailure};
+
+/// A replica that keeps its shard from growing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FullReplica {
+    pub member: NodeId,
+    pub lacks: ResourceLimit,
+}
+
+impl Handle {
+    /// The Redis data of all shards on this node. Deleted keyspaces need memory, too.
+    #[must_use]
+    pub fn redis_usage(&self) -> Vec<ShardUsage> {
+        let keyspaces = self.hosted_keyspaces().filter(|keyspace| keyspace.data() == Data::Redis);
+        keyspaces.flat_map(|keyspace| keyspace.redis_usage().collect::<Vec<_>>()).collect()
+    }
+
+    /// Passes the size of the process and of its data to the monitor.
+    pub(crate) fn measure_memory(&self) {
+        let Some(meter) = &self.inner.config.memory_meter else { return };
+        let measurement = Measurement {
+            process: meter.measure(),
+            available_bytes: self.inner.config.available_memory_bytes,
+            shards: &self.redis_usage(),
+        };
+
+        let metadata = self.metadata();
+        let monitor = &self.inner.shared.monitor;
+        meter.set_allowance(monitor.with(|monitor| monitor.on_memory(measurement, &metadata)));
+    }
+}
 
 impl Keyspace {
     /// The node whose disk keeps this keyspace with etcd keys from growing, if there is one.
     #[must_use]
     pub fn full_replica(&self) -> Option<NodeId> {
         let rooms = self.node.shared.monitor.rooms()?;
-        full_replica(&rooms, self.first_shard())
+        self.full_replica_of(&rooms, self.first_shard()).map(|full| full.member)
     }
 
-    /// The node whose disk keeps this Redis command from adding data, if there is one.
+    /// The replica that keeps this Redis command from adding data, if there is one.
     #[must_use]
     #[inline]
-    pub fn full_replica_for(&self, command: &Command) -> Option<NodeId> {
+    pub fn full_replica_for(&self, command: &Command) -> Option<FullReplica> {
         let rooms = self.node.shared.monitor.rooms()?;
         self.find_full_replica(&rooms, command)
     }
 
     #[cold]
-    fn find_full_replica(&self, rooms: &Rooms, command: &Command) -> Option<NodeId> {
+    fn find_full_replica(&self, rooms: &Rooms, command: &Command) -> Option<FullReplica> {
         // Scripts and leaderboards can write to shards that their keys do not name.
         let may_use_all = matches!(command.spec().group, Group::Script | Group::Leaderboard)
             || command.first_key().is_none();
         if may_use_all {
-            self.shards().find_map(|shard| full_replica(rooms, shard))
+            self.shards().find_map(|shard| self.full_replica_of(rooms, shard))
         } else {
-            command.keys().find_map(|key| full_replica(rooms, self.shard_of(key)))
+            command.keys().find_map(|key| self.full_replica_of(rooms, self.shard_of(key)))
+        }
+    }
+
+    fn full_replica_of(&self, rooms: &Rooms, shard: &ShardHandle) -> Option<FullReplica> {
+        let group = &shard.group;
+        let status = group.status.borrow();
+        if let Growth::Refused(member) = rooms.decide(&status.members, group.has_leader) {
+            return Some(FullReplica { member, lacks: ResourceLimit::Disk });
+        }
+
+        match rooms.decide_memory(self.node.me, &status.members, group.has_leader) {
+            Growth::Refused(member) if group.declaration.load().needs_free_memory() => {
+                Some(FullReplica { member, lacks: ResourceLimit::Memory })
+            }
+            _ => None,
         }
     }
 
@@ -66,13 +113,5 @@ impl Keyspace {
             return Err(RequestFailure::DiskFailed);
         }
         Ok(())
-    }
-}
-
-fn full_replica(rooms: &Rooms, shard: &ShardHandle) -> Option<NodeId> {
-    let status = shard.group.status.borrow();
-    match rooms.decide(&status.members, shard.group.has_leader) {
-        Growth::Admitted => None,
-        Growth::Refused(full) => Some(full),
     }
 }

@@ -306,6 +306,12 @@ impl Handle {
         self.inner.shared.disk_space.is_low_here()
     }
 
+    /// Whether the memory of this node is so full that its replicas pause where they can.
+    #[must_use]
+    pub fn own_memory_is_full(&self) -> bool {
+        self.inner.shared.monitor.with(|monitor| monitor.disks().is_memory_full_here())
+    }
+
     /// Whether this node is full, and the default keyspace continues without it. Then it refuses
     /// the requests that need a leader.
     #[must_use]

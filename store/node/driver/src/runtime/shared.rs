@@ -410,7 +410,7 @@ impl NodeShared {
     pub fn set_paused(&self, is_paused: bool) {
         match (self.is_paused.swap(is_paused, Ordering::Relaxed), is_paused) {
             (false, true) => tracing::warn!(
-                "this node pauses, because its disk is almost full: its clients must use other nodes"
+                "this node pauses, because its disk or its memory is almost full: its clients must use other nodes"
             ),
             (true, false) => tracing::info!("this node resumes"),
             _ => {}

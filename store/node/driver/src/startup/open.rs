@@ -8,7 +8,7 @@ use quorate_kv::KvOptions;
 use quorate_kv::watch::HubOptions;
 use quorate_node::CrashRecovery;
 use quorate_node::declaration::Keyspace;
-use quorate_recovery::{OpenError, Opened, Plan, RestoreError, RestoredData};
+use quorate_recovery::{LoadLimit, OpenError, Opened, Plan, RestoreError, RestoredData};
 use quorate_storage::{Disk, DiskEngine, RealDisk, TableOptions};
 use quorate_table::{Engine, TableError, Tables};
 use quorate_types::{ClusterId, NodeId};
@@ -38,6 +38,11 @@ pub fn open(
         min_incarnation,
         crash_recovery,
         run_token: seed(),
+        load_limit: config
+            .memory_meter
+            .clone()
+            .zip(config.available_memory_bytes)
+            .map(|(meter, available_bytes)| LoadLimit { meter, available_bytes }),
         ..plan(config, own.cluster, own.me, &own.initial_voters)
     };
     let now = || clock.now();
@@ -116,6 +121,7 @@ fn plan(config: &NodeConfig, cluster: ClusterId, me: NodeId, members: &[NodeId])
         segment_bytes: config.storage.segment_bytes,
         allows_data_loss: config.allows_data_loss,
         crash_recovery: CrashRecovery::default(),
+        load_limit: None,
     }
 }
 

@@ -420,6 +420,7 @@ impl Running {
         self.threads.spawn("tables", move || maintenance.run(&maintenance_jobs))?;
         if node.config.data_dir.is_some() {
             let stopped = self.stop_signal();
+            let handle = self.handle.clone();
             // This has its own thread, because the others may wait for the space that it frees.
             self.threads.spawn("disk", move || {
                 while stopped.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -427,6 +428,7 @@ impl Running {
                     shared.disk_space.on_logged(shared.log_written_bytes.load(Ordering::Relaxed));
                     shared.disk_space.set_paused(shared.is_paused());
                     shared.disk_space.check();
+                    handle.measure_memory();
                 }
             })?;
         }

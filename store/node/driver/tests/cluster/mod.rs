@@ -6,6 +6,7 @@ mod pki;
 
 mod crash_loops;
 mod links;
+mod memory;
 mod pubsub;
 mod recovery;
 mod redis;

@@ -86,6 +86,14 @@ impl Keyspace {
         Some(Eviction { policy, max_memory_bytes })
     }
 
+    /// Whether it can grow only while its replicas have free memory. etcd keys are on disk, and the
+    /// leader of a cache evicts keys instead.
+    #[must_use]
+    pub fn needs_free_memory(&self) -> bool {
+        let evicts = self.eviction().is_some_and(|eviction| eviction.policy.evicts());
+        self.data == Data::Redis && !(evicts && self.level.has_leader())
+    }
+
     /// The size at which it refuses writes. `None` for a cache, which evicts keys instead.
     #[must_use]
     pub fn hard_quota(&self) -> Option<MemorySize> {

@@ -231,7 +231,11 @@ mod tests {
         detours.keep(
             at(500),
             PEER,
-            &PeerMessage::LowDisk { room: crate::Room::Full, max_delete_len_bytes: 0 },
+            &PeerMessage::Room {
+                disk: crate::Room::Full,
+                memory: crate::Room::Full,
+                max_delete_len_bytes: 0,
+            },
             b"not needed",
             true,
         );

@@ -40,9 +40,10 @@ pub enum PeerMessage {
     Probe(failure_detector::Message),
     /// Between the clients of publish/subscribe. No shard handles it.
     PubSub(pubsub::PeerMessage),
-    /// The sender's disk is full, or nearly so. No shard handles it.
-    LowDisk {
-        room: Room,
+    /// The room of the sender, while that is not ample, and a moment longer. No shard handles it.
+    Room {
+        disk: Room,
+        memory: Room,
         /// How many bytes of values one delete may remove.
         max_delete_len_bytes: u64,
     },
@@ -80,7 +81,7 @@ impl PeerMessage {
             PeerMessage::Checkpoint { .. }
             | PeerMessage::Probe(_)
             | PeerMessage::Worker { .. }
-            | PeerMessage::LowDisk { .. }
+            | PeerMessage::Room { .. }
             | PeerMessage::Links(_)
             | PeerMessage::Introduction { .. }
             | PeerMessage::WallClock { .. } => Priority::Urgent,
@@ -184,7 +185,7 @@ impl PeerMessage {
             | PeerMessage::Leaderless(_)
             | PeerMessage::Probe(_)
             | PeerMessage::PubSub(_)
-            | PeerMessage::LowDisk { .. }
+            | PeerMessage::Room { .. }
             | PeerMessage::WallClock { .. }
             | PeerMessage::Links(_)
             | PeerMessage::Introduction { .. }
@@ -229,7 +230,7 @@ layout! {
         4 = Leaderless(message),
         5 = Probe(message),
         6 = PubSub(message as pubsub_message),
-        7 = LowDisk { room, max_delete_len_bytes },
+        7 = Room { disk, memory, max_delete_len_bytes },
         8 = WallClock { unix as unix_ms, wants_reply },
         9 = Monitoring { body as rest },
         10 = Links(report),

@@ -41,6 +41,7 @@ fn plan() -> Plan {
         segment_bytes: 64 << 10,
         allows_data_loss: false,
         crash_recovery: quorate_node::CrashRecovery::default(),
+        load_limit: None,
     }
 }
 

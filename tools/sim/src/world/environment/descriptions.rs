@@ -32,7 +32,7 @@ pub fn kind(message: &PeerMessage) -> (&'static str, Term) {
         PeerMessage::Links(_) => return ("Links", Term(0)),
         PeerMessage::Introduction { .. } => return ("Introduction", Term(0)),
         PeerMessage::Envelope(_) => return ("Envelope", Term(0)),
-        PeerMessage::LowDisk { .. } => return ("LowDisk", Term(0)),
+        PeerMessage::Room { .. } => return ("Room", Term(0)),
         PeerMessage::WallClock { .. } => return ("WallClock", Term(0)),
         PeerMessage::Monitoring { .. } => return ("Monitoring", Term(0)),
         PeerMessage::Leaderless(message) => {
@@ -91,7 +91,9 @@ pub fn message(message: &PeerMessage) -> String {
             let inner = opened.map_or("?", |(_, _, message)| kind(&message).0);
             return format!("{inner} from node {from} to node {to}");
         }
-        PeerMessage::LowDisk { .. } => return "the disk is almost full".to_owned(),
+        PeerMessage::Room { disk, memory, .. } => {
+            return format!("its room is {disk:?} on disk, and {memory:?} in memory");
+        }
         PeerMessage::WallClock { unix, .. } => return format!("it is {}", unix.0),
         PeerMessage::Monitoring { body } => return format!("{} bytes for operators", body.len()),
     };

@@ -539,6 +539,7 @@ impl Host {
             },
             machine: settings.machine_options(),
             segment_bytes: settings.disk.segment_kib << 10,
+            load_limit: None,
             allows_data_loss: false,
             run_token: seeds.clone().fork().next_u64(),
             crash_recovery: quorate_node::CrashRecovery::default(),

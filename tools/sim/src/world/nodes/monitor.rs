@@ -92,11 +92,9 @@ impl World {
                 Effect::Report { to, report } => {
                     self.send_directly(id, to, DEFAULT_GROUP, &PeerMessage::Links(report));
                 }
-                Effect::DiskBecameLow { member } => {
+                Effect::BecameFull { member } => {
                     coverage_points::LOW_DISK_REPORTED.reach();
-                    self.env
-                        .timeline
-                        .note(id, || format!("it learns that the disk of node {member} is low"));
+                    self.env.timeline.note(id, || format!("it learns that node {member} is full"));
                 }
                 Effect::RoundTrip { .. }
                 | Effect::MemberChanged { .. }

@@ -1,0 +1,218 @@
+//! How much more data the memory of a node can take.
+//!
+//! **Problem:** the size of the data says too little, because the allocator adds to it. The size of
+//! the process says too much, because the buffers of a backup or of clients come and go.
+//!
+//! **Idea:** memory counts for the data only if it has come with data. The result is the
+//! *footprint*, and the [`Room`] follows from its share of the limit.
+//!
+//! **Invariant:** the footprint is never larger than the process. While the data does not grow,
+//! neither does the footprint.
+//!
+//! Source: ADR 74.
+
+use quorate_node::Room;
+use quorate_redis_data::{ProcessMemory, ShardUsage, usable_memory_bytes};
+use quorate_types::bug;
+
+/// New data explains at most this many times its size in new memory.
+const OVERHEAD_MAX: u64 = 4;
+/// The room is ample up to this many sixteenths of the limit.
+const AMPLE_SIXTEENTHS: u64 = 14;
+/// A replica pauses from this many. Equal nodes differ less than these two numbers do, so they
+/// refuse writes together instead.
+const PAUSE_SIXTEENTHS: u64 = 18;
+/// A limit that was lowered ends no replica's work at once: its data must also grow by this
+/// fraction (1/n) of the footprint.
+const GROWTH_SHARE: u64 = 64;
+
+/// The memory of a node at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Measurement<'a> {
+    /// `None` if the node has no limit.
+    pub process: Option<ProcessMemory>,
+    /// What its machine or container has, if that is known.
+    pub available_bytes: Option<u64>,
+    pub shards: &'a [ShardUsage],
+}
+
+/// What one node knows about its own memory. Sizes are in bytes.
+#[derive(Default)]
+pub(crate) struct Memory {
+    /// The data and the process at the last measurement that the data has explained.
+    explained: Option<(u64, u64)>,
+    /// The data that cannot be evicted, when the node began to go beyond its limit.
+    full_at_bytes: Option<u64>,
+    /// It lasts until the room is ample, so that the first entries after a pause do not begin the
+    /// next one.
+    has_reached_pause: bool,
+    room: Room,
+}
+
+impl Memory {
+    pub fn room(&self) -> Room {
+        self.room
+    }
+
+    /// `may_pause` says whether a quorum of other members has clearly more room. Returns how far
+    /// writes may take the process beyond its limit.
+    pub fn on_measured(&mut self, measurement: Measurement<'_>, may_pause: bool) -> u64 {
+        let Measurement { process, available_bytes, shards } = measurement;
+        let Some(ProcessMemory { max, used }) = process else {
+            *self = Memory::default();
+            return 0;
+        };
+
+        // Caches give way to other data.
+        let can_evict = |shard: &&ShardUsage| shard.cache.is_some_and(|cache| cache.can_evict);
+        let evictable: u64 = shards.iter().filter(can_evict).map(|shard| shard.len_bytes).sum();
+        let data: u64 = shards.iter().map(|shard| shard.len_bytes).sum();
+        let kept = data - evictable;
+        let footprint = self.footprint(data, used).saturating_sub(evictable);
+
+        if kept == 0 || footprint <= max / 16 * AMPLE_SIXTEENTHS {
+            *self = Memory { explained: self.explained, ..Memory::default() };
+            return 0;
+        }
+
+        // An operator may have set the limit close to what the machine has.
+        let usable = available_bytes.map_or(u64::MAX, usable_memory_bytes).max(max);
+        let pause_at = (max / 16).saturating_mul(PAUSE_SIXTEENTHS).min(usable - max / 16).max(max);
+
+        // A paused replica gets no deletes. So one that has overshot together with the others stays.
+        let is_leaving = may_pause && footprint > max;
+        self.full_at_bytes = is_leaving.then(|| self.full_at_bytes.unwrap_or(kept));
+        let has_grown = self.full_at_bytes.is_some_and(|at| kept > at + footprint / GROWTH_SHARE);
+        self.has_reached_pause |= has_grown && footprint >= pause_at;
+
+        self.room = if footprint > usable {
+            Room::Exhausted
+        } else if self.has_reached_pause {
+            Room::Full
+        } else if footprint > max {
+            Room::Low
+        } else {
+            Room::Tight
+        };
+
+        // With a tiny limit, an operator asks for refusals, as in Redis.
+        if !may_pause || max < footprint / 16 {
+            return 0;
+        }
+        // Even far beyond its limit, the node must grow a little to reach its pause. And a leader
+        // refuses a write some time before the memory is used up.
+        let goal = pause_at.max(footprint);
+        (goal + goal / 16).min(usable) - max
+    }
+
+    /// The part of a process of this size that is due to its data.
+    fn footprint(&mut self, data: u64, process: u64) -> u64 {
+        bug!(BUFFERS_COUNT_AS_DATA, return process);
+        let (data_then, process_then) = self.explained.unwrap_or((data, process));
+        let explained = match data.checked_sub(data_then) {
+            Some(growth) => process_then.saturating_add(growth.saturating_mul(OVERHEAD_MAX)),
+            // The process keeps the memory of deleted data, and uses it again.
+            None => scale(process_then, data, data_then),
+        };
+
+        // Once the allocator has returned most of it, the old measurement says nothing any more.
+        if process <= explained.max(process_then / 2) {
+            self.explained = Some((data, process));
+        }
+        process.min(explained)
+    }
+}
+
+fn scale(bytes: u64, times: u64, by: u64) -> u64 {
+    u64::try_from(u128::from(bytes) * u128::from(times) / u128::from(by)).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Room::{Ample, Exhausted, Full, Low, Tight};
+    use super::{Measurement, Memory, ProcessMemory, Room, ShardUsage};
+    use quorate_redis_data::CacheUsage;
+
+    /// Measures a node with a limit of 1,600 on a machine with 2,133.
+    fn measure(memory: &mut Memory, kept: u64, cached: u64, used: u64, may_pause: bool) -> Room {
+        let cache = Some(CacheUsage { max_bytes: u64::MAX, can_evict: true });
+        memory.on_measured(
+            Measurement {
+                process: Some(ProcessMemory { max: 1_600, used }),
+                available_bytes: Some(2_133),
+                shards: &[
+                    ShardUsage { len_bytes: kept, cache: None },
+                    ShardUsage { len_bytes: cached, cache },
+                ],
+            },
+            may_pause,
+        );
+        memory.room()
+    }
+
+    /// Each step has the data, the process, and the expected room.
+    fn check(steps: &[(u64, u64, Room)]) {
+        let mut memory = Memory::default();
+        for (data, used, expect) in steps {
+            assert_eq!(measure(&mut memory, *data, 0, *used, true), *expect, "{data}, {used}");
+        }
+    }
+
+    #[test]
+    fn growing_data_uses_up_the_room() {
+        check(&[
+            (0, 100, Ample),
+            (1_000, 1_400, Ample),
+            (1_100, 1_600, Tight),
+            (1_200, 1_700, Low),
+            (1_300, 1_800, Full),
+            (1_300, 1_500, Full),
+            (1_500, 2_050, Exhausted),
+        ]);
+    }
+
+    #[test]
+    fn buffers_count_only_if_the_data_grows_beside_them() {
+        check(&[(1_000, 1_200, Ample), (1_000, 2_000, Ample), (1_000, 1_200, Ample)]);
+        check(&[(1_000, 1_200, Ample), (1_040, 2_000, Ample), (1_110, 2_000, Low)]);
+    }
+
+    #[test]
+    fn deleted_data_makes_room_although_the_process_keeps_its_size() {
+        check(&[(1_200, 1_700, Low), (1_100, 1_700, Tight), (600, 1_700, Ample)]);
+        check(&[(1_200, 1_700, Low), (600, 1_700, Ample), (1_200, 1_700, Low)]);
+        check(&[(1_200, 1_700, Low), (0, 200, Ample), (600, 1_700, Low)]);
+    }
+
+    #[test]
+    fn a_node_far_above_its_limit_pauses_only_when_it_gets_data() {
+        check(&[(1_400, 1_900, Low), (1_410, 1_910, Low), (1_440, 1_950, Full)]);
+    }
+
+    #[test]
+    fn a_node_that_fills_up_with_the_others_does_not_pause() {
+        let mut memory = Memory::default();
+        assert_eq!(measure(&mut memory, 1_200, 0, 1_700, false), Low);
+        assert_eq!(measure(&mut memory, 1_400, 0, 1_900, false), Low);
+        assert_eq!(measure(&mut memory, 1_400, 0, 1_900, true), Low, "the others delete first");
+    }
+
+    #[test]
+    fn a_node_that_may_pause_accepts_the_writes_that_take_it_there() {
+        let allowance = |max, used, may_pause| {
+            let shards = &[ShardUsage { len_bytes: 1_000, cache: None }];
+            let process = Some(ProcessMemory { max, used });
+            let measurement = Measurement { process, available_bytes: None, shards };
+            Memory::default().on_measured(measurement, may_pause)
+        };
+        assert_eq!([allowance(1_600, 1_500, true), allowance(1_600, 1_500, false)], [312, 0]);
+        assert_eq!([allowance(1_600, 3_200, true), allowance(1, 3_200, true)], [1_800, 0]);
+    }
+
+    #[test]
+    fn a_full_cache_leaves_room() {
+        let mut memory = Memory::default();
+        assert_eq!(measure(&mut memory, 100, 1_200, 1_700, true), Ample);
+        assert_eq!(measure(&mut memory, 1_200, 100, 1_700, true), Tight);
+    }
+}

@@ -1,0 +1,170 @@
+//! Ends a start before its data has used up the memory.
+//!
+//! **Problem:** the system kills such a process, without a word in its log, and a supervisor starts
+//! it again. The size of the tables does not say how much memory their data needs.
+//!
+//! **Idea:** the rows of Redis data pass a meter while they are loaded. At the limit, the read
+//! fails, and everything that was loaded is dropped.
+//!
+//! **Invariant:** this failure never counts as damage, so the files stay as they are.
+//!
+//! Source: ADR 74.
+
+use crate::error::OpenError;
+use quorate_redis_data::{MemoryMeter, usable_memory_bytes};
+use quorate_table::{
+    Batch, Bounds, Direction, Persist, Read, Rows, Snapshot, TableError, TableId, Tables,
+};
+use quorate_types::Bytes;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+/// The process is measured each time that rows of this size were read.
+const MEASURED_BYTES: usize = 256 << 10;
+/// What a row needs in memory besides its key and value.
+const ROW_BYTES: usize = 64;
+
+/// The memory that a start may fill.
+#[derive(Clone, Debug)]
+pub struct LoadLimit {
+    /// Measures the process. If it has no limit, or a higher one, the operator knows better.
+    pub meter: Arc<dyn MemoryMeter>,
+    /// The memory of the machine or container, in bytes.
+    pub available_bytes: u64,
+}
+
+/// The loading of one start. `None` without a limit, and after the start.
+pub(crate) struct Loading(Option<Arc<Progress>>);
+
+struct Progress {
+    limit: LoadLimit,
+    /// How much may be read until the next measurement.
+    unmeasured_bytes: AtomicUsize,
+    is_exceeded: AtomicBool,
+    has_ended: AtomicBool,
+}
+
+impl Loading {
+    pub fn begin(limit: Option<LoadLimit>) -> Loading {
+        Loading(limit.map(|limit| {
+            Arc::new(Progress {
+                limit,
+                unmeasured_bytes: AtomicUsize::new(0),
+                is_exceeded: AtomicBool::new(false),
+                has_ended: AtomicBool::new(false),
+            })
+        }))
+    }
+
+    /// The same tables. Until [`Loading::end`], their reads fail at the limit.
+    pub fn watch(&self, tables: Box<dyn Tables>) -> Box<dyn Tables> {
+        match &self.0 {
+            Some(progress) => Box::new(Watched { inner: tables, progress: progress.clone() }),
+            None => tables,
+        }
+    }
+
+    /// Fails if a read has failed because of the limit.
+    pub fn check(&self, keyspace: &str) -> Result<(), OpenError> {
+        match &self.0 {
+            Some(progress) if progress.is_exceeded.load(Ordering::Relaxed) => {
+                let available_bytes = progress.limit.available_bytes;
+                Err(OpenError::NoMemory { keyspace: keyspace.to_owned(), available_bytes })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub fn end(&mut self) {
+        if let Some(progress) = self.0.take() {
+            progress.has_ended.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Progress {
+    /// Counts a row that was read.
+    fn count(&self, len_bytes: usize) -> Result<(), TableError> {
+        let len_bytes = len_bytes + ROW_BYTES;
+        let left = self.unmeasured_bytes.load(Ordering::Relaxed).checked_sub(len_bytes);
+        self.unmeasured_bytes.store(left.unwrap_or(MEASURED_BYTES), Ordering::Relaxed);
+        if left.is_some() {
+            return Ok(());
+        }
+
+        let usable_bytes = usable_memory_bytes(self.limit.available_bytes);
+        let process = self.limit.meter.measure();
+        if process.is_some_and(|process| process.used > usable_bytes.max(process.max)) {
+            self.is_exceeded.store(true, Ordering::Relaxed);
+            return Err(TableError::Io { detail: "the memory is used up".into() });
+        }
+        Ok(())
+    }
+}
+
+/// Tables, or one of their snapshots.
+struct Watched<T> {
+    inner: T,
+    progress: Arc<Progress>,
+}
+
+impl<T> Watched<T> {
+    fn is_loading(&self) -> bool {
+        !self.progress.has_ended.load(Ordering::Relaxed)
+    }
+}
+
+impl<T: Deref<Target: Read>> Read for Watched<T> {
+    fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
+        let value = self.inner.get(table, key)?;
+        if let Some(value) = value.as_ref().filter(|_| self.is_loading()) {
+            self.progress.count(value.len())?;
+        }
+        Ok(value)
+    }
+
+    fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'_> {
+        let rows = self.inner.range(table, keys, direction);
+        if !self.is_loading() {
+            return rows;
+        }
+        Box::new(rows.map(|row| {
+            let (key, value) = row?;
+            self.progress.count(key.len() + value.len())?;
+            Ok((key, value))
+        }))
+    }
+}
+
+impl Snapshot for Watched<Arc<dyn Snapshot>> {
+    fn tables(&self) -> Vec<TableId> {
+        self.inner.tables()
+    }
+}
+
+impl Tables for Watched<Box<dyn Tables>> {
+    fn commit(&mut self, batch: Batch) -> Result<(), TableError> {
+        self.inner.commit(batch)
+    }
+
+    fn snapshot(&self) -> Arc<dyn Snapshot> {
+        let inner = self.inner.snapshot();
+        if !self.is_loading() {
+            return inner;
+        }
+        Arc::new(Watched { inner, progress: self.progress.clone() })
+    }
+
+    fn persist_handle(&self) -> Arc<dyn Persist> {
+        self.inner.persist_handle()
+    }
+
+    fn len_bytes(&self) -> u64 {
+        self.inner.len_bytes()
+    }
+
+    fn spare_len_bytes(&self) -> u64 {
+        self.inner.spare_len_bytes()
+    }
+}
