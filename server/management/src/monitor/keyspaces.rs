@@ -212,13 +212,14 @@ fn of_replica(replica: &quorate_node::ReplicaStatus, data: ReplicaStatus) -> Rep
     let received_bytes = replica.copied_len_bytes;
     let is_outrun = replica.is_outrun();
     let catching_up = CatchUp { received_bytes, is_outrun, ..CatchUp::default() };
+    let serves = replica.has_data && !replica.is_merging_rows;
     ReplicaStatus {
-        role: if replica.has_data { "replica" } else { "copying" }.to_owned(),
+        role: if serves { "replica" } else { "copying" }.to_owned(),
         commit_index: updates,
         applied_index: updates,
         is_paused: replica.is_paused,
         pending_requests: replica.pending_requests as u64,
-        catching_up: (!replica.has_data || received_bytes > 0).then_some(catching_up),
+        catching_up: (!serves || received_bytes > 0).then_some(catching_up),
         ..data
     }
 }
@@ -240,7 +241,7 @@ mod tests {
     use quorate_types::{GroupId, VersionVector};
 
     #[test]
-    fn a_replica_without_a_leader_reports_its_pause() {
+    fn a_replica_without_a_leader_reports_its_pause_and_its_merge() {
         let replica = quorate_node::ReplicaStatus {
             group: GroupId(256),
             version: VersionVector::default(),
@@ -251,12 +252,13 @@ mod tests {
             has_data: true,
             is_damaged: false,
             has_lone_writes: false,
-            is_merging_rows: false,
+            is_merging_rows: true,
             is_paused: true,
             row_rounds: 0,
             copied_len_bytes: 0,
             pending_requests: 0,
         };
-        assert!(of_replica(&replica, ReplicaStatus::default()).is_paused);
+        let status = of_replica(&replica, ReplicaStatus::default());
+        assert!(status.is_paused && status.role == "copying");
     }
 }

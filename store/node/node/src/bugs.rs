@@ -16,6 +16,7 @@ quorate_types::bugs! {
     LEFT_DATA_KEPT, "left-data-kept", "A node that no longer keeps a shard still has the old data when it gets the shard back.";
     RESPONSE_BEFORE_DURABLE, "response-before-durable", "A client sees updates that are not yet on its replica's disk.";
     ROWS_SERVED_HALF, "rows-served-half", "A client sees another replica's rows that are not yet on its replica's disk.";
+    STABLE_DURING_MERGE, "stable-during-merge", "A replica deletes tombstones while a merge from before its start has chunks left.";
     TOKEN_IGNORED, "token-ignored", "A client that changes replicas is served before the updates are there that it has seen.";
     LATE_REQUEST_EXECUTED, "late-request-executed", "A replica executes a forwarded write that was held up for seconds, after its client got an error.";
     DELTA_IN_CHUNKS, "delta-in-chunks", "A transaction becomes several updates, so that other replicas may show half of it.";

@@ -36,6 +36,8 @@ struct Cluster {
     sent: VecDeque<(NodeId, NodeId, PeerMessage)>,
     /// Nodes without a connection to others.
     cut_off: Vec<NodeId>,
+    /// Whether messages with updates are lost.
+    loses_updates: bool,
     /// A node whose clock is an hour ahead.
     skewed: Option<NodeId>,
     /// Empty: the nodes do not compare their clocks.
@@ -151,6 +153,7 @@ impl Cluster {
             list: Arc::new(list),
             sent: VecDeque::new(),
             cut_off: Vec::new(),
+            loses_updates: false,
             skewed: None,
             clocks: BTreeMap::new(),
             outcomes: BTreeMap::new(),
@@ -227,7 +230,12 @@ impl Cluster {
             }
             while let Some((from, to, message)) = self.sent.pop_front() {
                 let is_cut_off = self.cut_off.contains(&from) || self.cut_off.contains(&to);
-                if !is_cut_off && self.members.contains_key(&to) {
+                let has_updates = matches!(
+                    message,
+                    PeerMessage::Leaderless(Message { body: Body::Updates { .. }, .. })
+                );
+                let is_lost = is_cut_off || has_updates && self.loses_updates;
+                if !is_lost && self.members.contains_key(&to) {
                     self.step(to, Input::Peer { from, group: GROUP, message, sent_at: self.now });
                 }
             }
@@ -540,6 +548,66 @@ fn a_replica_can_stay_away_and_return_without_filling_any_memory() {
             let data = cluster.members[&NodeId(node)].replica.data();
             assert_eq!((data.tombstones(), data.registers()), (0, 5), "node {node}");
         }
+    }
+}
+
+/// Node 3 returns, and runs out of room in the middle of its merge. Returns how many keys it has in
+/// the end. It has deleted one of the 601 keys, which is in the last chunk.
+fn keys_after_an_interrupted_merge(restarts: bool) -> Reply {
+    use Room::{Ample, Exhausted, Full};
+    let mut cluster = Cluster::with(|config| config.max_recent_bytes = 100_000);
+    cluster.run(100);
+    cluster.cut_off = vec![NodeId(3)];
+    cluster.run(2_000);
+    let value = "x".repeat(8_000);
+    for key in 100..700 {
+        cluster.send_request(1, &format!("SET key:{key} {value}"));
+    }
+    cluster.get(1, "SET key:999 deleted");
+    cluster.get(3, "DEL key:999");
+
+    // Node 3 gets its rows from a state without its delete.
+    cluster.cut_off.clear();
+    cluster.loses_updates = true;
+    let registers = |cluster: &Cluster| cluster.members[&NodeId(3)].replica.data().registers();
+    for _ in 0..500 {
+        if registers(&cluster) <= 1 {
+            cluster.run(10);
+        }
+    }
+    cluster.loses_updates = false;
+    cluster.run(10);
+    let merged = registers(&cluster);
+    assert!((2..600).contains(&merged), "one step merges only a part, but there are {merged}");
+
+    // It pauses although no other replica can stand in.
+    cluster.set_rooms([Full, Full, Exhausted]);
+    cluster.run(3_000);
+    if restarts {
+        cluster.restart(3, true);
+        cluster.run(100);
+        cluster.set_rooms([Full, Full, Exhausted]);
+        cluster.run(3_000);
+    }
+    let replica = &cluster.members[&NodeId(3)].replica;
+    assert!(replica.is_paused() && replica.next_deadline() > Some(cluster.now));
+    assert!(registers(&cluster) <= merged, "it stores nothing more");
+    assert_eq!(cluster.failure(3, "DBSIZE"), Some(RequestFailure::DiskFailed));
+
+    cluster.set_rooms([Ample; 3]);
+    cluster.run(5_000);
+    cluster.check_agreement();
+    cluster.get(3, "DBSIZE")
+}
+
+#[test]
+fn a_replica_without_room_pauses_its_merge_also_after_a_start() {
+    for restarts in [false, true] {
+        assert_eq!(keys_after_an_interrupted_merge(restarts), Reply::Integer(600));
+    }
+    if bug::ARE_BUILT_IN {
+        let wrong = bugs::STABLE_DURING_MERGE.inject_into(|| keys_after_an_interrupted_merge(true));
+        assert!(wrong.is_err(), "the replicas differ");
     }
 }
 

@@ -113,6 +113,12 @@ impl Leaderless {
         self.fetcher.copied_len_bytes
     }
 
+    /// Whether this replica waits for [`crate::Input::RowsStored`].
+    #[must_use]
+    pub fn is_storing_rows(&self) -> bool {
+        self.fetcher.is_storing()
+    }
+
     /// Requests what is missing, if it is time.
     pub(crate) fn fetch_missing(&mut self, out: &mut Vec<Effect>) {
         if self.fetcher.is_storing() {

@@ -98,6 +98,8 @@ impl Replica {
             // But a backup would pass its aging data off as that of the present.
             let can_serve =
                 request.is_read() && self.has_seen_updates(request) && !admit::is_backup(request);
+            // Its data can have half of a merge, which may not continue soon.
+            let can_serve = can_serve && !self.rows.is_merging_in_steps();
             return (!can_serve).then_some(RequestFailure::DiskFailed);
         }
         (self.pause.refuses_growth() && admit::may_add_data(request))

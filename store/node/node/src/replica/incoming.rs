@@ -3,9 +3,10 @@
 //! **Problem:** clients must see all of these rows or none. But after a long absence, they contain
 //! far more tombstones and expired values than fit into memory. **Idea:** the chunks wait in a
 //! table. After the last one, they are merged one by one, and each is spilled before the next.
+//! Between two chunks, the worker serves other shards, and the replica can pause.
 //!
 //! **Invariant:** the tables contain a part of the merged rows only together with the remaining
-//! chunks, and with the mark that these are complete. A start then finishes the merge.
+//! chunks, and with the mark that these are complete. After a start, the merge continues.
 //!
 //! ```text
 //! key                               value
@@ -16,7 +17,7 @@
 use quorate_crdt::MergedData;
 use quorate_leaderless::Rows;
 use quorate_table::{Batch, Direction, Read, Row, TableError, TableId, Tables};
-use quorate_types::Bytes;
+use quorate_types::{Bytes, Time};
 use std::ops::Bound;
 
 pub const TABLE: TableId = TableId(32);
@@ -50,38 +51,56 @@ pub fn take(tables: &mut dyn Tables) -> Result<Vec<Bytes>, TableError> {
     Ok(all)
 }
 
-/// Adds the mark that the chunks are complete. The same batch must store their version.
-pub fn mark_complete(batch: &mut Batch, unix_ms: i64) {
-    let time = Bytes::copy_from_slice(&unix_ms.to_be_bytes());
-    batch.put(TABLE, Bytes::from_static(COMPLETE_KEY), time);
+/// The complete chunks that are not merged yet.
+pub struct Unmerged {
+    /// When the next one is merged.
+    pub due: Time,
+    /// Values that have expired at this time are spilled.
+    pub unix_ms: i64,
+    /// The key of the last merged chunk. A scan from the start would pass over all deleted ones.
+    last: Option<Bytes>,
 }
 
-/// Merges the chunks if they are complete. Afterward, there are none in any case.
-pub fn finish(tables: &mut dyn Tables, data: &mut MergedData) -> Result<(), TableError> {
-    let Some(mark) = tables.get(TABLE, COMPLETE_KEY)? else { return discard(tables) };
-    let unreadable = |_| TableError::Corrupt { detail: "cannot read the time of a merge".into() };
-    let unix_ms = i64::from_be_bytes(mark[..].try_into().map_err(unreadable)?);
+impl Unmerged {
+    /// Adds the mark that the chunks are complete. The same batch must store their version.
+    pub fn begin(batch: &mut Batch, due: Time, unix_ms: i64) -> Unmerged {
+        let time = Bytes::copy_from_slice(&unix_ms.to_be_bytes());
+        batch.put(TABLE, Bytes::from_static(COMPLETE_KEY), time);
+        Unmerged { due, unix_ms, last: None }
+    }
 
-    let mut last: Option<Bytes> = None;
-    loop {
-        let after = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let Some((key, chunk)) = chunks(tables, after).next().transpose()? else { break };
+    /// The chunks that an earlier run has left. Deletes them unless they are complete.
+    pub fn recover(tables: &mut dyn Tables, due: Time) -> Result<Option<Unmerged>, TableError> {
+        let Some(mark) = tables.get(TABLE, COMPLETE_KEY)? else {
+            return discard(tables).map(|()| None);
+        };
+
+        let unreadable =
+            |_| TableError::Corrupt { detail: "cannot read the time of a merge".into() };
+        let unix_ms = i64::from_be_bytes(mark[..].try_into().map_err(unreadable)?);
+        Ok(Some(Unmerged { due, unix_ms, last: None }))
+    }
+
+    /// Merges the next chunk, and returns whether there was one. `batch` deletes it, or else the
+    /// mark. The changed rows must be in the same batch.
+    pub fn merge_next(
+        &mut self,
+        tables: &dyn Read,
+        data: &mut MergedData,
+        batch: &mut Batch,
+    ) -> Result<bool, TableError> {
+        let after = self.last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let Some((key, chunk)) = chunks(tables, after).next().transpose()? else {
+            batch.delete(TABLE, Bytes::from_static(COMPLETE_KEY));
+            return Ok(false);
+        };
         data.merge_rows(tables, &chunk)?;
 
         let key = Bytes::copy_from_slice(&key);
-        let mut batch = Batch::new();
-        data.stage(&mut batch);
         batch.delete(TABLE, key.clone());
-        tables.commit(batch)?;
-
-        data.release();
-        data.spill(unix_ms);
-        last = Some(key);
+        self.last = Some(key);
+        Ok(true)
     }
-
-    let mut batch = Batch::new();
-    batch.delete(TABLE, Bytes::from_static(COMPLETE_KEY));
-    tables.commit(batch)
 }
 
 fn chunks<'a>(
@@ -93,12 +112,12 @@ fn chunks<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::{finish, keep, mark_complete, take};
+    use super::{Unmerged, keep, take};
     use quorate_crdt::MergedData;
     use quorate_leaderless::{RequestId, Rows};
     use quorate_redis_data::{Command, HashSeed};
     use quorate_table::{Batch, MemoryTables, Tables};
-    use quorate_types::{Dot, NodeId, ReplicaId, VersionVector};
+    use quorate_types::{Dot, NodeId, ReplicaId, Time, VersionVector};
 
     /// The rows of a replica with one key.
     fn chunk(sequence: u64, key: &'static str) -> Rows {
@@ -117,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_merges_all_chunks_or_none() {
+    fn starts_merge_all_chunks_or_none() {
         for (is_complete, registers) in [(true, 2), (false, 0)] {
             let mut tables = MemoryTables::new();
             for (sequence, key) in [(0, "old"), (1, "old"), (2, "older"), (0, "a"), (1, "b")] {
@@ -125,11 +144,18 @@ mod tests {
             }
             if is_complete {
                 let mut batch = Batch::new();
-                mark_complete(&mut batch, 0);
+                Unmerged::begin(&mut batch, Time(0), 0);
                 tables.commit(batch).unwrap();
             }
 
-            finish(&mut tables, &mut MergedData::new(1, "causal")).unwrap();
+            let mut data = MergedData::new(1, "causal");
+            while let Some(mut unmerged) = Unmerged::recover(&mut tables, Time(0)).unwrap() {
+                let mut batch = Batch::new();
+                unmerged.merge_next(&tables, &mut data, &mut batch).unwrap();
+                data.stage(&mut batch);
+                tables.commit(batch).unwrap();
+            }
+
             let data = MergedData::open(&tables, 1, "causal", HashSeed(7)).unwrap();
             assert_eq!(data.registers(), registers);
             assert!(take(&mut tables).unwrap().is_empty());

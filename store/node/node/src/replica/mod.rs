@@ -11,8 +11,8 @@
 //! The log contains the updates in the order of their arrival. Rows in the tables follow within a
 //! second, so that the log can be compacted.
 //!
-//! **Invariant:** when a command is executed or rows are written, the data matches the version of
-//! the core.
+//! **Invariant:** when a command is executed, the data matches the version of the core. When rows
+//! are written, they match it together with the chunks that are not merged yet.
 
 mod admit;
 mod declared;
@@ -44,14 +44,14 @@ use pause::Pause;
 use quorate_consensus::raft::{Entry, LogWrite, Loss, Payload, Retention, WriteId};
 use quorate_crdt::{DecodedUpdate, MergedData, Update};
 use quorate_leaderless::{
-    self as leaderless, Config, Durability, Leaderless, Message, NewUpdate, Placement, Rows,
+    self as leaderless, Body, Config, Durability, Leaderless, Message, NewUpdate, Placement, Rows,
 };
 use quorate_membership::MemberCommand;
 use quorate_redis_data::{DatabaseSize, HashSeed, UnixMs};
 use quorate_table::{Persist, TableError, Tables};
 use quorate_types::{
     Dot, GroupId, HybridClock, LogIndex, NodeId, RequestFailure, Rng, StateHash, Time,
-    VersionVector,
+    VersionVector, bug,
 };
 use requests::Requests;
 use responses::{PendingResponse, Responses};
@@ -163,7 +163,6 @@ impl Replica {
         let mut data = MergedData::open(rows.tables(), databases, level, hash_seed)?;
         data.observe(stored.clock);
         data.set_cache_limit(protocol.max_recent_bytes / RECENT_PER_CACHED_BYTE);
-        rows.finish_receiving(&mut data)?;
         let records = log::replay(entries, &stored, &mut data, rows.tables(), &mut guard)?;
         // Merge state counts against the quota until its rows are written. A refused write would
         // not cause that.
@@ -362,7 +361,13 @@ impl Replica {
         let own =
             [self.core.next_deadline(), self.rows.next_deadline(), self.wall_clock.next_deadline()];
         let clients = [self.responses.next_deadline(), self.requests.next_deadline()];
-        own.into_iter().chain(clients).chain([self.forwarding.next_deadline()]).flatten().min()
+        let others = [self.forwarding.next_deadline(), self.merge_deadline()];
+        own.into_iter().chain(clients).chain(others).flatten().min()
+    }
+
+    /// When the next chunk of another replica is merged. `None` while there is no room for it.
+    fn merge_deadline(&self) -> Option<Time> {
+        self.rows.merge_deadline().filter(|_| !self.has_failed && self.pause.can_catch_up())
     }
 
     /// Checks the invariants in O(size of the data), for tests and the simulator.
@@ -416,7 +421,7 @@ impl Replica {
             _ => {}
         }
 
-        self.pause.update(&self.core, &self.protocol);
+        self.pause.update(&self.core, &self.protocol, self.rows.merge_deadline().is_some());
 
         // The data matches the version of the core now.
         while let Some(effect) = self.deferred.pop_front() {
@@ -439,6 +444,8 @@ impl Replica {
 
         if self.rows.is_due(now) && self.rows.is_emptying() {
             self.delete_rows(now, out);
+        } else if self.merge_deadline().is_some_and(|at| at <= now) {
+            self.merge_chunk(now, out);
         } else if self.rows.is_due(now) {
             self.write_rows(now, out);
         } else if self.lag.is_spill_due(now) && self.may_spill() && self.data.can_spill(unix_ms) {
@@ -463,7 +470,10 @@ impl Replica {
     }
 
     fn on_message(&mut self, now: Time, from: NodeId, mut message: Message, out: &mut Vec<Effect>) {
-        if self.pause.ignores(&self.core, &message.body) {
+        let is_data = matches!(message.body, Body::Updates { .. } | Body::Rows(_));
+        if is_data && self.rows.is_merging_in_steps()
+            || self.pause.ignores(&self.core, &message.body)
+        {
             return;
         }
 
@@ -499,6 +509,10 @@ impl Replica {
                 }
                 leaderless::Effect::Send { message, .. }
                     if self.pause.withholds(&self.core, &message.body) => {}
+                // The response would be ignored.
+                leaderless::Effect::Send {
+                    message: Message { body: Body::Fetch(_), .. }, ..
+                } if self.rows.is_merging_in_steps() => {}
                 leaderless::Effect::Send { to, message } => {
                     out.push(Effect::Send { to, group, message: PeerMessage::Leaderless(message) });
                 }
@@ -605,6 +619,14 @@ impl Replica {
         upto_ms: i64,
         out: &mut Vec<Effect>,
     ) {
+        // After a start, the core knows nothing of a merge. The remaining chunks could bring back
+        // data whose tombstone is deleted now.
+        let mut is_merging = self.rows.is_merging_in_steps();
+        bug!(STABLE_DURING_MERGE, is_merging = false);
+        if is_merging {
+            return;
+        }
+
         let behind_ms = self.wall_clock.unix_ms(now).saturating_sub(upto_ms);
         let behind = Duration::from_millis(u64::try_from(behind_ms).unwrap_or(0));
         self.lag.on_stable(now, stable, behind, self.core.version());
@@ -626,8 +648,8 @@ impl Replica {
         }
     }
 
-    /// Receives a chunk of another replica's rows. Clients must not see a part of them, so all
-    /// chunks are merged together, after all have arrived. A new replica has no clients yet, so it
+    /// Receives a chunk of another replica's rows. Clients must not see a part of them, so the
+    /// merge begins after all chunks have arrived. A new replica has no clients yet, so it
     /// merges each chunk when it arrives. An outdated one replaces its data.
     fn on_rows(&mut self, now: Time, rows: Rows, out: &mut Vec<Effect>) {
         let is_new = !self.core.has_data() && !self.core.is_outdated();
@@ -646,7 +668,7 @@ impl Replica {
             }
             self.data.merge_rows(self.rows.tables(), &rows.data)
         } else {
-            self.rows.receive(rows, self.wall_clock.unix_ms(now), &mut self.data, &self.core)
+            self.rows.receive(now, rows, self.wall_clock.unix_ms(now), &mut self.data, &self.core)
         };
         if let Err(error) = merged {
             return self.on_merge_failed(now, &error, out);
@@ -657,6 +679,14 @@ impl Replica {
         }
         if !is_last {
             self.feed(now, leaderless::Input::RowsStored, out);
+        }
+    }
+
+    fn merge_chunk(&mut self, now: Time, out: &mut Vec<Effect>) {
+        match self.rows.merge_chunk(now, &mut self.data, &self.core) {
+            Ok(true) => self.write_rows(now, out),
+            Ok(false) => {}
+            Err(error) => self.on_merge_failed(now, &error, out),
         }
     }
 
@@ -718,9 +748,11 @@ impl Replica {
         }
     }
 
-    /// An outdated replica does not write rows that it is about to replace.
+    /// An outdated replica does not write rows that it is about to replace. A merge of chunks
+    /// spills by itself.
     fn may_spill(&self) -> bool {
-        !self.has_failed && !self.rows.is_emptying() && !self.core.is_outdated()
+        let is_busy = self.rows.is_emptying() || self.rows.merge_deadline().is_some();
+        !self.has_failed && !is_busy && !self.core.is_outdated()
     }
 
     /// Leaves to the tables what waits for another replica. The rows must be up to date.
@@ -790,7 +822,10 @@ impl Replica {
             Durable::Done => {}
             Durable::Again(index) => out.push(Effect::Persist { group, index }),
             Durable::Merged => {
-                self.feed(now, leaderless::Input::RowsStored, out);
+                // If the merge began before a start, the core has its version already.
+                if self.core.is_storing_rows() {
+                    self.feed(now, leaderless::Input::RowsStored, out);
+                }
                 self.resume(now, out);
             }
         }

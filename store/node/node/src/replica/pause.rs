@@ -36,10 +36,12 @@ impl Pause {
         self.rooms = rooms;
     }
 
-    /// Call this when the rooms, the replicas or the quorums may have changed.
-    pub fn update(&mut self, core: &Leaderless, config: &Config) {
+    /// Call this when the rooms, the replicas or the quorums may have changed. `is_merging`: chunks
+    /// of another replica wait for their merge.
+    pub fn update(&mut self, core: &Leaderless, config: &Config, is_merging: bool) {
         let rooms = &self.rooms;
         self.room = rooms.of(config.node);
+        self.is_too_far_behind |= is_merging;
         self.is_too_far_behind &= self.room == Room::Exhausted;
         if rooms.limited.is_empty() {
             self.is_spared = false;
@@ -67,6 +69,11 @@ impl Pause {
 
     pub fn is_paused(&self) -> bool {
         self.is_spared || self.is_too_far_behind
+    }
+
+    /// Whether there is room to merge the rows that this replica has received.
+    pub fn can_catch_up(&self) -> bool {
+        !self.is_too_far_behind
     }
 
     /// Whether this replica must refuse writes that add data.

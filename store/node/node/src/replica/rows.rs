@@ -4,9 +4,9 @@
 //! Rows are written about once a second, or after 2,000 changed rows, in one batch with their
 //! version and log position. After they are durable, the log is compacted up to this position. A
 //! replica that needs compacted updates gets the rows that have changed since. The receiver
-//! keeps such rows until all have arrived, and then merges them together (`incoming.rs`).
+//! keeps such rows until all have arrived, and then merges them in steps (`incoming.rs`).
 
-use super::incoming;
+use super::incoming::{self, Unmerged};
 use quorate_crdt::{MergedData, TABLES, rows_since};
 use quorate_leaderless::{Fetch, Leaderless, Record, Recovered, Replicas, RequestId, Rows};
 use quorate_table::{Batch, Direction, Persist, Read, Snapshot, TableError, TableId, Tables};
@@ -39,6 +39,10 @@ const PERSIST_ENTRIES: u64 = 100_000;
 const DELETED_ROWS: usize = 10_000;
 /// The pause between such deletions.
 const DELETE_PAUSE: Duration = Duration::from_millis(20);
+/// The pause between the merges of two chunks.
+const MERGE_PAUSE: Duration = Duration::from_millis(1);
+/// After a start, a merge waits this long, so that the replica knows the room of its node.
+const MERGE_START_DELAY: Duration = Duration::from_secs(1);
 
 /// The state that the rows contain.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -79,7 +83,17 @@ struct Outgoing {
 /// Merged rows of another replica that are not durable yet.
 struct Merge {
     version: VersionVector,
+    /// Whether the rows have waited in a table.
+    is_in_steps: bool,
+    /// Invariant: the merge is not persisting while there are any.
+    unmerged: Option<Unmerged>,
     is_persisting: bool,
+}
+
+impl Merge {
+    fn in_steps(version: VersionVector, unmerged: Unmerged) -> Merge {
+        Merge { version, is_in_steps: true, unmerged: Some(unmerged), is_persisting: false }
+    }
 }
 
 /// The next step after rows have become durable.
@@ -121,6 +135,8 @@ impl RowStore {
             stored.is_emptying = false;
             write_stored(&mut *tables, Batch::new(), &stored)?;
         }
+
+        let unmerged = Unmerged::recover(&mut *tables, now + MERGE_START_DELAY)?;
         let store = RowStore {
             tables,
             write_at: None,
@@ -129,7 +145,7 @@ impl RowStore {
             is_persisting: false,
             is_hurried: false,
             outgoing: BTreeMap::new(),
-            merge: None,
+            merge: unmerged.map(|unmerged| Merge::in_steps(stored.version.clone(), unmerged)),
             emptying: None,
             failure: None,
         };
@@ -181,6 +197,17 @@ impl RowStore {
         self.merge.is_some()
     }
 
+    /// Whether their merge takes several steps. The data lacks a part of them in between. So no
+    /// update may be logged until they are durable: a start would merge it before its causes.
+    pub fn is_merging_in_steps(&self) -> bool {
+        self.merge.as_ref().is_some_and(|merge| merge.is_in_steps)
+    }
+
+    /// When [`RowStore::merge_chunk`] is due. `None` if there is nothing to merge.
+    pub fn merge_deadline(&self) -> Option<Time> {
+        Some(self.merge.as_ref()?.unmerged.as_ref()?.due)
+    }
+
     /// The version of these rows.
     pub fn merging_version(&self) -> Option<&VersionVector> {
         self.merge.as_ref().map(|merge| &merge.version)
@@ -201,7 +228,8 @@ impl RowStore {
         let (persisted, at) = self.persisted;
         let is_due =
             now.since(at) >= PERSIST_INTERVAL || self.committed.0 - persisted.0 >= PERSIST_ENTRIES;
-        if self.is_persisting || !(is_due || self.is_hurried || self.is_merging()) {
+        let has_merged = self.is_merging() && self.merge_deadline().is_none();
+        if self.is_persisting || !(is_due || self.is_hurried || has_merged) {
             // The log can be compacted later, even if there are no more changes.
             let later = (at + PERSIST_INTERVAL).max(now + WRITE_INTERVAL);
             self.write_at = (self.committed > persisted).then_some(later).or(check_again);
@@ -217,7 +245,7 @@ impl RowStore {
         self.is_persisting = true;
         self.is_hurried = false;
         if let Some(merge) = &mut self.merge {
-            merge.is_persisting = true;
+            merge.is_persisting = merge.unmerged.is_none();
         }
         self.committed
     }
@@ -263,8 +291,8 @@ impl RowStore {
                 self.merge = None;
                 Durable::Merged
             }
-            Some(_) => Durable::Again(self.persist()),
-            None => Durable::Done,
+            Some(merge) if merge.unmerged.is_none() => Durable::Again(self.persist()),
+            _ => Durable::Done,
         }
     }
 
@@ -337,10 +365,11 @@ impl RowStore {
         Ok((fetch.sequence == outgoing.newest.sequence).then(|| outgoing.newest.clone()))
     }
 
-    /// Receives a chunk of another replica's rows. With the last one, merges all of them, or
+    /// Receives a chunk of another replica's rows. With the last one, begins their merge, or
     /// replaces the data of an outdated replica by them. After an error, the data must not be used.
     pub fn receive(
         &mut self,
+        now: Time,
         rows: Rows,
         unix_ms: i64,
         data: &mut MergedData,
@@ -361,15 +390,38 @@ impl RowStore {
             data.merge_rows(self.tables(), &rows.data)
         } else {
             let mut batch = Batch::new();
-            incoming::mark_complete(&mut batch, unix_ms);
-            self.commit(batch, data, core)?;
-            self.finish_receiving(data)
+            let unmerged = Unmerged::begin(&mut batch, now, unix_ms);
+            self.merge = Some(Merge::in_steps(rows.version, unmerged));
+            self.commit(batch, data, core)
         }
     }
 
-    /// Merges the remaining chunks of another replica, if the stored version contains them.
-    pub fn finish_receiving(&mut self, data: &mut MergedData) -> Result<(), TableError> {
-        incoming::finish(&mut *self.tables, data)
+    /// Merges and spills the next chunk of another replica. Returns whether the merge is complete.
+    /// After an error, the data must not be used.
+    pub fn merge_chunk(
+        &mut self,
+        now: Time,
+        data: &mut MergedData,
+        core: &Leaderless,
+    ) -> Result<bool, TableError> {
+        let merge = self.merge.as_mut().expect("a merge is due");
+        let unmerged = merge.unmerged.as_mut().expect("a merge is due");
+        let unix_ms = unmerged.unix_ms;
+        unmerged.due = now + MERGE_PAUSE;
+
+        let mut batch = Batch::new();
+        let is_complete = !unmerged.merge_next(&*self.tables, data, &mut batch)?;
+        if is_complete {
+            merge.unmerged = None;
+        }
+        self.commit(batch, data, core)?;
+        if !is_complete {
+            data.spill(unix_ms);
+        }
+
+        // The log must be compacted even if the replica pauses now.
+        self.on_changed(now, 0);
+        Ok(is_complete)
     }
 
     pub fn delete_all(&mut self) -> Result<(), TableError> {
@@ -418,7 +470,9 @@ impl RowStore {
 
     /// The data now contains the rows of another replica with this `version`.
     pub fn begin_merge(&mut self, version: VersionVector) {
-        self.merge = Some(Merge { version, is_persisting: false });
+        assert!(!self.is_merging_in_steps(), "no rows arrive during such a merge");
+        let merge = Merge { version, is_in_steps: false, unmerged: None, is_persisting: false };
+        self.merge = Some(merge);
     }
 }
 
