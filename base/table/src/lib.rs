@@ -101,6 +101,19 @@ pub trait Tables: Read + Send {
     fn spare_len_bytes(&self) -> u64 {
         u64::MAX
     }
+
+    /// Measures the disk of the tables. `None` if they have none, or it does not report its space.
+    fn disk_room(&self) -> Option<DiskRoom> {
+        None
+    }
+}
+
+/// The space on a disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DiskRoom {
+    pub free_bytes: u64,
+    /// The part of the disk that writes which add data must not use.
+    pub reserve_bytes: u64,
 }
 
 /// The disk below the tables, for other threads than the one that commits.

@@ -394,6 +394,10 @@ impl Tables for ShardTables {
     fn spare_len_bytes(&self) -> u64 {
         self.all.tables.hold().spare_len_bytes()
     }
+
+    fn disk_room(&self) -> Option<crate::DiskRoom> {
+        self.all.tables.hold().disk_room()
+    }
 }
 
 #[cfg(test)]

@@ -428,10 +428,10 @@ const STAGED: [Bug; 6] = [
 ];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do
 /// not authenticate. Six by `quorate-crdt`, because simulated runs are too short to read many
-/// rows. The next one by `quorate-redis-data`, eight by `quorate-node`, two by `quorate-consensus`,
+/// rows. The next one by `quorate-redis-data`, nine by `quorate-node`, two by `quorate-consensus`,
 /// two by `quorate-control`, then by `quorate-leaderless`, and from `LateResponseSaved` on by the
 /// services.
-const ELSEWHERE: [Bug; 39] = [
+const ELSEWHERE: [Bug; 40] = [
     bugs::NESTED_TXN_UNCHECKED,
     bugs::OLD_PERMISSIONS_ACCEPTED,
     bugs::LATE_WRITE_UNREAD,
@@ -449,6 +449,7 @@ const ELSEWHERE: [Bug; 39] = [
     bugs::LATE_ENTRY_SETS_TIME,
     bugs::LEADERS_SHARE_TIME,
     bugs::STABLE_DURING_MERGE,
+    bugs::BACKPRESSURE_IGNORED,
     bugs::FORMER_MEMBER_PROMOTED,
     bugs::VOTE_BEFORE_MEMBERSHIP,
     bugs::LOST_WRITES_DELETED,

@@ -49,6 +49,9 @@ const TOO_MUCH: &str = "ERR nothing was done: a keyspace without a leader cannot
                         use smaller values (docs/reference/limits.md)";
 const TOO_MANY_TOMBSTONES: &str = "OOM nothing was done: the quota is used up by deletes that not all replicas have yet. \
                                    Try again when all nodes respond, delete less at once, or raise quota_bytes";
+const TOO_MUCH_SPILLED: &str = "OOM nothing was done: the deleted and expired data that this keyspace keeps for an absent \
+                                replica has used its share of a disk. Bring back or replace the node that `quorate status` \
+                                shows as down or full, or enlarge the disks";
 
 /// The result of [`MergedData::evaluate`].
 #[derive(Clone, PartialEq, Debug)]
@@ -119,6 +122,8 @@ pub struct MergedData {
     quota_bytes: Option<u64>,
     /// See [`MergedData::set_cache_limit`].
     cache_max_bytes: usize,
+    /// See [`MergedData::set_backpressure`].
+    has_backpressure: bool,
     /// Tells the versions of this dataset from those of other replicas and runs. The first `WATCH`
     /// draws it.
     watch_epoch: Option<u64>,
@@ -164,6 +169,7 @@ impl MergedData {
             evicted: 0,
             quota_bytes: None,
             cache_max_bytes: CACHE_MAX_BYTES,
+            has_backpressure: false,
             watch_epoch: None,
         }
     }
@@ -291,6 +297,18 @@ impl MergedData {
     #[must_use]
     pub fn is_sweeping(&self) -> bool {
         self.registers.is_sweeping()
+    }
+
+    /// About how much disk space the spilled rows need.
+    #[must_use]
+    pub fn spilled_bytes(&self) -> u64 {
+        self.registers.spilled_bytes()
+    }
+
+    /// Sets whether a replica has no room for more spilled rows. Then commands may only change or
+    /// delete data that exists: that adds no rows.
+    pub fn set_backpressure(&mut self, has_backpressure: bool) {
+        self.has_backpressure = has_backpressure;
     }
 
     /// The limit that follows from [`MergedData::set_cache_limit`] and the quota.
@@ -421,6 +439,11 @@ impl MergedData {
                 } else {
                     reply
                 }
+            } else if !is_in_transaction
+                && self.has_backpressure
+                && command.spec().may_take_memory()
+            {
+                Reply::error(TOO_MUCH_SPILLED)
             } else if !is_in_transaction
                 && self.has_too_many_tombstones(std::slice::from_ref(command))
             {
@@ -567,15 +590,16 @@ impl MergedData {
                     TOMBSTONES_MAX_BYTES
                 })
         };
-        self.quota_bytes.is_some_and(is_over)
-            && commands
-                .iter()
-                .any(|command| !command.spec().is_read() && command.first_key().is_some())
+        self.quota_bytes.is_some_and(is_over) && commands.iter().any(writes_key)
     }
 
     /// How many tombstones a delete of missing data may leave. It frees nothing, so they may exceed
     /// the quota only by a quarter.
     fn room_for_tombstones(&self, command: &Command) -> Option<u64> {
+        if self.has_backpressure {
+            return writes_key(command).then_some(0);
+        }
+
         let quota_bytes =
             self.quota_bytes.filter(|_| !self.evicts() && command.first_key().is_some())?;
         let used_bytes = self.memory_bytes() + command.len_bytes() as u64;
@@ -600,6 +624,9 @@ impl MergedData {
                 script.spec().name,
                 "a script is refused only once it writes: run it outside of MULTI",
             ));
+        } else if self.has_backpressure && commands.iter().any(writes_key) {
+            // Only its execution would show whether a delete finds its data.
+            return Some(Reply::error(TOO_MUCH_SPILLED));
         } else if self.has_too_many_tombstones(commands) {
             return Some(Reply::error(TOO_MANY_TOMBSTONES));
         } else if self.exceeds_quota(commands) {
@@ -963,7 +990,8 @@ impl MergedData {
         if tombstones_max.is_some_and(|max| writes.len() as u64 > max)
             && misses_data(command, &reply, &effects, &writes)
         {
-            refusal.get_or_insert_with(|| Reply::error(TOO_MANY_TOMBSTONES));
+            let text = if self.has_backpressure { TOO_MUCH_SPILLED } else { TOO_MANY_TOMBSTONES };
+            refusal.get_or_insert_with(|| Reply::error(text));
         }
 
         // Subscribers hear only of commands that take effect.
@@ -1037,6 +1065,11 @@ impl MergedData {
         }
         Ok(())
     }
+}
+
+/// Whether a command writes to keys that it names, unlike a flush.
+fn writes_key(command: &Command) -> bool {
+    !command.spec().is_read() && command.first_key().is_some()
 }
 
 /// Whether a command changes nothing here, or names much more than it finds.

@@ -59,6 +59,25 @@ struct Saved {
     len_bytes: usize,
 }
 
+/// The number of spilled rows, and the estimate of their size.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+struct Spilled {
+    rows: usize,
+    len_bytes: u64,
+}
+
+impl Spilled {
+    fn add(&mut self, len_bytes: usize) {
+        self.rows += 1;
+        self.len_bytes += len_bytes as u64;
+    }
+
+    fn remove(&mut self, len_bytes: usize) {
+        self.rows -= 1;
+        self.len_bytes -= len_bytes as u64;
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Registers {
     dataset: Dataset,
@@ -73,8 +92,7 @@ pub struct Registers {
     cache_max_bytes: usize,
     /// The keys of rows to delete, besides those that the state knows.
     deleted_rows: BTreeSet<Bytes>,
-    /// The number of spilled rows.
-    spilled: usize,
+    spilled: Spilled,
     /// Each spilled value has expired before this time.
     expired_before_ms: i64,
     /// That time, as the tables have it.
@@ -99,7 +117,7 @@ impl Registers {
             saved_bytes: 0,
             cache_max_bytes: CACHE_MAX_BYTES,
             deleted_rows: BTreeSet::new(),
-            spilled: 0,
+            spilled: Spilled::default(),
             expired_before_ms: i64::MIN,
             staged_before_ms: i64::MIN,
             loaded: None,
@@ -146,12 +164,17 @@ impl Registers {
 
     /// The number of registers, including tombstones and spilled rows.
     pub fn len(&self) -> usize {
-        self.state.len() + self.released + self.spilled
+        self.state.len() + self.released + self.spilled.rows
     }
 
     /// The number of spilled rows.
     pub fn spilled(&self) -> usize {
-        self.spilled
+        self.spilled.rows
+    }
+
+    /// About how much disk space they need.
+    pub fn spilled_bytes(&self) -> u64 {
+        self.spilled.len_bytes
     }
 
     /// About how much memory is needed besides the dataset. This is cheap.
@@ -435,7 +458,7 @@ impl Registers {
             !self.deleted_rows.is_empty()
                 && self.deleted_rows.contains(&row_key(id, &mut Vec::new()))
         };
-        self.spilled > 0 && !self.state.knows(id) && !is_shown() && !is_deleted()
+        self.spilled.rows > 0 && !self.state.knows(id) && !is_shown() && !is_deleted()
     }
 
     /// The delta with this name, if it is spilled.
@@ -445,7 +468,7 @@ impl Registers {
 
     /// Puts the spilled value of a key back into the dataset. Returns whether there was one.
     pub fn load_expired(&mut self, tables: &dyn Read, key: &Key) -> Result<bool, TableError> {
-        if self.spilled == 0 || show::kind(&self.dataset, key).is_some() {
+        if self.spilled.rows == 0 || show::kind(&self.dataset, key).is_some() {
             return Ok(false);
         }
         self.load_key(tables, key)?;
@@ -454,7 +477,7 @@ impl Registers {
 
     /// Loads the spilled rows that a write to this register depends on.
     fn load_spilled(&mut self, tables: &dyn Read, id: &RegisterId) -> Result<(), TableError> {
-        if self.spilled == 0 {
+        if self.spilled.rows == 0 {
             return Ok(());
         }
         self.load_key(tables, &id.key)?;
@@ -465,7 +488,7 @@ impl Registers {
     /// Loads the spilled rows of a key, except the tombstones of its elements. A collection can
     /// have any number of these.
     fn load_key(&mut self, tables: &dyn Read, key: &Key) -> Result<(), TableError> {
-        if self.spilled == 0 || self.loaded.as_ref() == Some(key) {
+        if self.spilled.rows == 0 || self.loaded.as_ref() == Some(key) {
             return Ok(());
         }
         self.loaded = Some(key.clone());
@@ -473,7 +496,7 @@ impl Registers {
         if let Some(Delta::Deleted { key, upto }) =
             self.read_spilled(tables, &DeltaId::Deleted(key.clone()))?
         {
-            self.spilled -= 1;
+            self.spilled.remove(rows::key_len_bytes(&key));
             self.state.load_deleted(key, &upto);
         }
 
@@ -528,10 +551,10 @@ impl Registers {
         id: RegisterId,
         register: Register,
     ) -> Result<(), TableError> {
-        self.spilled -= 1;
+        let value = register.visible();
+        self.spilled.remove(rows::register_len_bytes(&id, &value));
         if register.is_visible() {
             // The hash has contained the value all the time.
-            let value = register.visible();
             self.hash.remove_item(&codec::visible(&id, &value));
             self.show(&id, &Value::Absent, &value);
         } else {
@@ -585,7 +608,7 @@ impl Registers {
         prefix: Vec<u8>,
         is_wanted: impl Fn(&Register) -> bool,
     ) -> Result<(), TableError> {
-        if self.spilled == 0 {
+        if self.spilled.rows == 0 {
             return Ok(());
         }
         for row in rows::scan(tables, prefix) {
@@ -614,13 +637,13 @@ impl Registers {
     fn spill_value(&mut self, key: &Key) {
         let held = self.dataset.get(key.database, &key.name).expect("the dataset has it");
         let at_ms = held.expires_at_ms.expect("it has expired");
-        for (id, _) in show::registers(key.database, held) {
+        for (id, value) in show::registers(key.database, held) {
             if self.state.register(&id).is_some() {
                 self.state.unload(&id);
             } else {
                 self.released -= 1;
             }
-            self.spilled += 1;
+            self.spilled.add(rows::register_len_bytes(&id, &value));
         }
 
         let change = Change::Delete { key: Bytes::copy_from_slice(&key.name) };
@@ -631,13 +654,15 @@ impl Registers {
 
     /// Empties the cache: releases what the dataset shows, and spills the rest.
     pub fn spill_cache(&mut self) {
-        let (tombstones, registers) = self.state.unload_all();
-        self.spilled += tombstones;
+        let (deleted, registers) = self.state.unload_all();
+        for key in &deleted {
+            self.spilled.add(rows::key_len_bytes(key));
+        }
         for (id, register) in registers {
             if show::value(&self.dataset, &id).is_some() {
                 self.count_released(register.newest());
             } else {
-                self.spilled += 1;
+                self.spilled.add(rows::register_len_bytes(&id, &register.visible()));
             }
         }
 
@@ -656,7 +681,7 @@ impl Registers {
     pub fn sweep(&mut self, tables: &dyn Read, before_ms: i64) -> Result<Obsolete, TableError> {
         let from = self.sweep_from.take();
         let mut obsolete = Obsolete::default();
-        if self.spilled == 0 {
+        if self.spilled.rows == 0 {
             return Ok(obsolete);
         }
 
@@ -687,7 +712,7 @@ impl Registers {
                     }
                 }
                 tombstone if tombstone.stamps().all(|stamp| self.state.is_stable(stamp)) => {
-                    self.spilled -= 1;
+                    self.spilled.remove(rows::len_bytes(&tombstone));
                     self.deleted_rows.insert(Bytes::copy_from_slice(&row_key));
                 }
                 _ => {}
@@ -765,7 +790,7 @@ impl Registers {
         let expiry = self.restored_expiry.take();
         names.extend(expiry.and_then(|last| self.spill_restored(last, before_ms)));
 
-        if names.len() == self.spilled {
+        if names.len() == self.spilled.rows {
             for name in names {
                 match name {
                     DeltaId::Flushed(_) => {
@@ -801,9 +826,9 @@ impl Registers {
             return None;
         }
 
-        self.state.register(&expiry)?;
+        let value = self.state.register(&expiry)?.visible();
         self.state.unload(&expiry);
-        self.spilled += 1;
+        self.spilled.add(rows::register_len_bytes(&expiry, &value));
         Some(DeltaId::Register(expiry))
     }
 
@@ -828,7 +853,7 @@ impl Registers {
                 None
             }
             tombstone => {
-                self.spilled += 1;
+                self.spilled.add(rows::len_bytes(&tombstone));
                 Some(tombstone.id())
             }
         }
@@ -964,17 +989,17 @@ impl Registers {
 
     /// Checks the spilled rows, and adds their values to `hash`.
     fn check_spilled(&self, tables: &dyn Read, hash: &mut StateHash) -> Result<(), TableError> {
-        if self.spilled == 0 {
+        if self.spilled == Spilled::default() {
             return Ok(());
         }
 
-        let mut count = 0;
+        let mut found = Spilled::default();
         for row in tables.range(STATE, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
             let delta = rows::delta(&row?.1)?;
             if !self.is_spilled(&delta.id()) {
                 continue;
             }
-            count += 1;
+            found.add(rows::len_bytes(&delta));
 
             let Delta::Register { id, register } = delta else { continue };
             if !register.is_visible() {
@@ -990,7 +1015,7 @@ impl Registers {
             );
             assert!(id.part == Part::Expiry || has_expired, "{id:?} is spilled with its expiry");
         }
-        assert_eq!(count, self.spilled, "spilled rows are counted");
+        assert_eq!(found, self.spilled, "spilled rows are counted");
         Ok(())
     }
 }

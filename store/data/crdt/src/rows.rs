@@ -13,9 +13,10 @@
 //! If the row key would be too long, its end is replaced by a hash.
 
 use crate::codec::{self, Encoder};
-use crate::delta::{Delta, DeltaId, Key, RegisterId};
+use crate::delta::{Delta, DeltaId, Key, Part, RegisterId};
 use crate::register::Register;
 use crate::stamp::Stamp;
+use crate::value::Value;
 use quorate_table::{Batch, Direction, Read, TableError, TableId};
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, StateHash, VersionVector};
@@ -37,6 +38,28 @@ const KEY_OVERHEAD_BYTES: usize = 16;
 const CHUNK_ROWS: usize = 10_000;
 /// A chunk that has reached this size is complete.
 const CHUNK_LEN_BYTES: usize = 1 << 20;
+/// About how much disk space a row needs besides its names and its value.
+const ROW_OVERHEAD_BYTES: usize = 48;
+
+/// About how much disk space the tombstone of a key needs. Names are in both parts of a row.
+pub fn key_len_bytes(key: &Key) -> usize {
+    ROW_OVERHEAD_BYTES + 2 * key.name.len()
+}
+
+/// The same for a register that shows `value`. The dataset has all that this needs.
+pub fn register_len_bytes(id: &RegisterId, value: &Value) -> usize {
+    let name_len_bytes = if let Part::Element(name) = &id.part { name.len() } else { 0 };
+    key_len_bytes(&id.key) + 2 * name_len_bytes + value.text().len()
+}
+
+/// The same for a delta that can be spilled.
+pub fn len_bytes(delta: &Delta) -> usize {
+    match delta {
+        Delta::Flushed { .. } => unreachable!("the tombstone of a database is never spilled"),
+        Delta::Deleted { key, .. } => key_len_bytes(key),
+        Delta::Register { id, register } => register_len_bytes(id, &register.visible()),
+    }
+}
 
 /// The delta in the row with this name.
 pub fn get(tables: &dyn Read, id: &DeltaId) -> Result<Option<Delta>, TableError> {

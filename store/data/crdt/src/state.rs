@@ -122,8 +122,8 @@ impl MergedState {
     }
 
     /// Removes everything but the tombstones of databases, and leaves the rows as they are. Returns
-    /// the number of tombstones of keys, and the registers.
-    pub fn unload_all(&mut self) -> (usize, BTreeMap<RegisterId, Register>) {
+    /// the keys that have tombstones, and the registers.
+    pub fn unload_all(&mut self) -> (Vec<Key>, BTreeMap<RegisterId, Register>) {
         assert!(self.unsaved.is_empty(), "the rows are up to date");
         let MergedState { flushed, deleted, registers, stable, .. } = std::mem::take(self);
 
@@ -132,7 +132,7 @@ impl MergedState {
         }
         self.flushed = flushed;
         self.stable = stable;
-        (deleted.len(), registers)
+        (deleted.into_keys().collect(), registers)
     }
 
     /// Removes a register, and leaves its row as it is.

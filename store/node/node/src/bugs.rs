@@ -118,6 +118,7 @@ quorate_types::bugs! {
     OWN_STEP_UNCHECKED, "own-step-unchecked", "A coordinator executes its own step although its range has changed.";
     // Room.
     TOMBSTONES_STAY_IN_MEMORY, "tombstones-stay-in-memory", "Tombstones and expired values stay in memory while a replica is away.";
+    BACKPRESSURE_IGNORED, "backpressure-ignored", "A replica accepts writes although another one has no room to spill them.";
     FULL_REPLICA_TAKES_UPDATES, "full-replica-takes-updates", "A full replica without a leader takes the updates of a shard that continues to grow.";
     ANY_FULL_NODE_COUNTS, "any-full-node-counts", "A full node stops the growth of shards that it does not keep.";
     FULL_REPLICA_IGNORED, "full-replica-ignored", "A shard grows although its replicas are full.";

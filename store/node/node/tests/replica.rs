@@ -11,7 +11,10 @@ use quorate_node::{
 };
 use quorate_redis_data::{Command, ShardRequest, ShardResponse, UnixMs};
 use quorate_resp::Reply;
-use quorate_table::{Engine, MemoryEngine, TableError};
+use quorate_table::{
+    Batch, Bounds, Direction, DiskRoom, Engine, MemoryEngine, Persist, Read, Rows, Snapshot,
+    TableError, TableId, Tables,
+};
 use quorate_types::codec::Codec;
 use quorate_types::{
     Bytes, GroupId, LogIndex, NodeId, ReplicaId, RequestFailure, Term, Time, VersionVector, bug,
@@ -27,6 +30,44 @@ struct Member {
     protocol: Config,
     engine: MemoryEngine,
     log: Vec<Entry>,
+}
+
+const RESERVE_BYTES: u64 = 400_000;
+
+/// Tables that are alone on a disk of this size.
+struct OnDisk(Box<dyn Tables>, u64);
+
+impl Read for OnDisk {
+    fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
+        self.0.get(table, key)
+    }
+
+    fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'_> {
+        self.0.range(table, keys, direction)
+    }
+}
+
+impl Tables for OnDisk {
+    fn commit(&mut self, batch: Batch) -> Result<(), TableError> {
+        self.0.commit(batch)
+    }
+
+    fn snapshot(&self) -> Arc<dyn Snapshot> {
+        self.0.snapshot()
+    }
+
+    fn persist_handle(&self) -> Arc<dyn Persist> {
+        self.0.persist_handle()
+    }
+
+    fn len_bytes(&self) -> u64 {
+        self.0.len_bytes()
+    }
+
+    fn disk_room(&self) -> Option<DiskRoom> {
+        let free_bytes = self.1.saturating_sub(self.len_bytes());
+        Some(DiskRoom { free_bytes, reserve_bytes: RESERVE_BYTES })
+    }
 }
 
 struct Cluster {
@@ -57,6 +98,16 @@ fn open(
     now: Time,
     is_clean: bool,
 ) -> Replica {
+    open_tables(protocol, engine.open("carts").expect("memory"), entries, now, is_clean)
+}
+
+fn open_tables(
+    protocol: Config,
+    tables: Box<dyn Tables>,
+    entries: Vec<Entry>,
+    now: Time,
+    is_clean: bool,
+) -> Replica {
     let seed = protocol.node.0;
     let options = ReplicaOptions {
         hash_seed: quorate_redis_data::HashSeed(7),
@@ -65,7 +116,6 @@ fn open(
         databases: 16,
         protocol,
     };
-    let tables = engine.open("carts").expect("memory");
     Replica::open(
         options,
         RecoveredReplica {
@@ -289,6 +339,17 @@ impl Cluster {
         for node in NODES {
             self.step(NodeId(node), Input::Rooms { rooms: rooms.clone() });
         }
+    }
+
+    /// Gives a node a disk of this size, before it has run.
+    fn set_disk(&mut self, node: u64, len_bytes: u64) {
+        let member = self.members.get_mut(&NodeId(node)).expect("a member");
+        let tables = Box::new(OnDisk(member.engine.open("carts").expect("memory"), len_bytes));
+        member.replica = open_tables(member.protocol.clone(), tables, Vec::new(), self.now, true);
+    }
+
+    fn stored_bytes(&self, node: u64) -> u64 {
+        self.members[&NodeId(node)].engine.open("carts").expect("memory").len_bytes()
     }
 
     fn failure(&mut self, node: u64, args: &str) -> Option<RequestFailure> {
@@ -609,6 +670,98 @@ fn a_replica_without_room_pauses_its_merge_also_after_a_start() {
         let wrong = bugs::STABLE_DURING_MERGE.inject_into(|| keys_after_an_interrupted_merge(true));
         assert!(wrong.is_err(), "the replicas differ");
     }
+}
+
+const SMALL_DISK_BYTES: u64 = 2_500_000;
+
+fn is_refused_for_spilling(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with(b"OOM nothing was done: the deleted"))
+}
+
+/// Node 1 gets commands of this shape while node 3 is away. Only node 2 has a small disk. Returns
+/// the cluster after the first refusal, if there is one.
+fn spill_until_refused(shape: &str) -> Option<Cluster> {
+    let mut cluster = Cluster::with(|config| config.max_recent_bytes = 100_000);
+    cluster.set_disk(2, SMALL_DISK_BYTES);
+    cluster.set_quota(200_000);
+    cluster.run(100);
+    cluster.get(1, "MSET kept 1 deleted 1");
+    cluster.cut_off = vec![NodeId(3)];
+    cluster.run(5_000);
+
+    let padding = "x".repeat(2_000);
+    let is_refused = (0..1_000).any(|number| {
+        let reply = cluster.get(1, &shape.replace('#', &format!("{number}{padding}")));
+        assert!(!reply.is_error() || is_refused_for_spilling(&reply), "{reply:?}");
+        reply.is_error()
+    });
+    is_refused.then_some(cluster)
+}
+
+#[test]
+fn a_keyspace_is_refused_before_it_fills_the_disk_of_any_replica() {
+    for shape in ["SET # 1 PX 50", "DEL #"] {
+        let mut cluster = spill_until_refused(shape).expect("it is refused");
+        let stored_bytes = cluster.stored_bytes(2);
+        assert!(stored_bytes > 400_000, "twice the quota fits, but there are {stored_bytes}");
+        assert_eq!(Room::of(SMALL_DISK_BYTES - stored_bytes, RESERVE_BYTES), Room::Ample);
+
+        for node in [1, 2] {
+            assert!(is_refused_for_spilling(&cluster.get(node, "SET new 1")));
+            assert!(is_refused_for_spilling(&cluster.get(node, "DEL missing")));
+        }
+        let commands = vec![command("DEL missing")];
+        let request =
+            cluster.request(1, ShardRequest::Transaction { watched: Vec::new(), commands });
+        assert_eq!(cluster.get(1, "DEL deleted"), Reply::Integer(1));
+        assert!(is_refused_for_spilling(&cluster.outcomes[&request].as_ref().unwrap()[0]));
+
+        // A dead replica needs no room.
+        cluster.cut_off.push(NodeId(2));
+        cluster.run(4_000);
+        assert_eq!(cluster.get(1, "SET new 1"), Reply::OK);
+    }
+
+    if bug::ARE_BUILT_IN {
+        let is_refused = || spill_until_refused("DEL #").is_some();
+        assert!(!bugs::BACKPRESSURE_IGNORED.inject_into(is_refused).unwrap());
+    }
+}
+
+#[test]
+fn a_replica_that_is_full_of_spilled_rows_stays_and_frees_them_after_the_return() {
+    let mut cluster = spill_until_refused("SET # 1 PX 50").expect("it is refused");
+    cluster.set_rooms([Room::Ample, Room::Full, Room::Ample]);
+    cluster.run(4_000);
+    assert!(!cluster.members[&NodeId(2)].replica.is_paused());
+    assert!(is_refused_for_spilling(&cluster.get(1, "SET new 1")));
+
+    // The node counts as full until the rows are gone.
+    cluster.cut_off.clear();
+    for _ in 0..1_000 {
+        cluster.run(10);
+        if cluster.members[&NodeId(2)].replica.data().spilled_bytes() < 600_000 {
+            cluster.set_rooms([Room::Ample; 3]);
+        }
+    }
+    assert!(NODES.iter().all(|node| cluster.stored_bytes(*node) < 10_000));
+    assert_eq!(cluster.get(1, "SET new 1"), Reply::OK);
+    cluster.check_agreement();
+}
+
+#[test]
+fn a_paused_replica_whose_data_expires_stops_no_writes() {
+    let mut cluster = Cluster::new();
+    cluster.set_disk(3, RESERVE_BYTES);
+    cluster.run(100);
+    cluster.get(1, &format!("SET session {} PX 500", "x".repeat(100_000)));
+    cluster.set_rooms([Room::Ample, Room::Ample, Room::Full]);
+    cluster.get(1, "SET missed 1");
+    cluster.run(5_000);
+
+    let replica = &cluster.members[&NodeId(3)].replica;
+    assert!(replica.is_paused() && replica.data().spilled_bytes() > 100_000);
+    assert_eq!(cluster.get(1, "SET new 1"), Reply::OK);
 }
 
 #[test]

@@ -36,6 +36,8 @@ pub(crate) struct Peer {
     pub(crate) version: VersionVector,
     pub(crate) durable: VersionVector,
     unix_ms: i64,
+    /// Until when its last [`Body::Backpressure`] counts.
+    backpressure_until: Time,
 }
 
 impl Peer {
@@ -43,7 +45,14 @@ impl Peer {
     pub(crate) fn new(now: Time) -> Self {
         let version = VersionVector::new();
         let durable = VersionVector::new();
-        Peer { last_contact: now, epoch: None, version, durable, unix_ms: i64::MIN }
+        Peer {
+            last_contact: now,
+            epoch: None,
+            version,
+            durable,
+            unix_ms: i64::MIN,
+            backpressure_until: Time(0),
+        }
     }
 
     /// Whether it has announced its version in this epoch.
@@ -175,6 +184,26 @@ impl Leaderless {
         }
     }
 
+    /// Sets whether this replica has no room for more data that is not stable. The others learn of
+    /// it with the next announcement. It still takes their updates.
+    pub fn set_backpressure(&mut self, has_no_room: bool) {
+        self.sends_backpressure = has_no_room;
+    }
+
+    /// Whether this replica has no room, or another one has said so lately. This is advice: the
+    /// caller should refuse writes that add such data.
+    #[must_use]
+    pub fn has_backpressure(&self) -> bool {
+        self.sends_backpressure
+            || self.peers.values().any(|peer| self.now < peer.backpressure_until)
+    }
+
+    /// The report outlasts a few lost ones, but a replica that dies stops no writes for long.
+    pub(crate) fn on_backpressure(&mut self, from: NodeId) {
+        let Some(peer) = self.peers.get_mut(&from) else { return };
+        peer.backpressure_until = self.now + MAX_LAG_TIMEOUTS * self.config.response_timeout;
+    }
+
     /// Schedules the next announcement soon, because a client waits.
     pub(crate) fn announce_soon(&mut self) {
         self.announce_at = self.announce_at.min(self.now + self.config.retry_interval);
@@ -192,6 +221,9 @@ impl Leaderless {
             return;
         }
         self.acknowledge_to_all(out);
+        if self.sends_backpressure {
+            self.others().for_each(|node| self.send(node, Body::Backpressure, out));
+        }
         self.repeat_queries(out);
         self.report_stable(out);
         self.limit_recent();

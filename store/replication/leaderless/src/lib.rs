@@ -77,6 +77,8 @@ pub struct Leaderless {
     announce_at: Time,
     /// See [`Leaderless::set_hurried`].
     is_hurried: bool,
+    /// See [`Leaderless::set_backpressure`].
+    sends_backpressure: bool,
     data: Data,
     /// The disk has failed, or this node is no longer a replica.
     is_stopped: bool,
@@ -140,6 +142,7 @@ impl Leaderless {
             reads: Reads::default(),
             announce_at: now,
             is_hurried: false,
+            sends_backpressure: false,
             is_stopped: false,
             arrival: Arrival::new(now, [].into()),
             data,
@@ -268,6 +271,7 @@ impl Leaderless {
             }
             Body::Fetch(fetch) => self.on_fetch(from, fetch, out),
             Body::Rows(rows) => self.on_rows(rows, out),
+            Body::Backpressure => self.on_backpressure(from),
         }
     }
 

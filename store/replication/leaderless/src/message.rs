@@ -79,6 +79,8 @@ pub enum Body {
     /// A chunk of the sender's state, for a replica that lacks updates that are no longer in the
     /// sender's memory.
     Rows(Rows),
+    /// The sender has no room for more data that is not stable. It repeats this while that lasts.
+    Backpressure,
 }
 
 /// The version of a replica. It is sent when updates of others are durable, in response to a

@@ -29,6 +29,7 @@ layout! {
         3 = Query { request },
         4 = Fetch(fetch),
         5 = Rows(rows),
+        6 = Backpressure,
     }
     struct Acknowledgment { request as or_zero, version if is_version, durable if is_version, unix_ms }
     struct Fetch { request, version if is_version, sequence }

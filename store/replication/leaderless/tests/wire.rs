@@ -163,6 +163,7 @@ fn golden_files_of_every_kind_are_read_and_written_alike() {
         ("query", Body::Query { request }),
         ("fetch", Body::Fetch(Fetch { request, version, sequence: 2 })),
         ("rows", Body::Rows(rows)),
+        ("backpressure", Body::Backpressure),
     ];
     for (name, body) in messages {
         let message = Message { incarnation: 3, epoch: Epoch(300), body };

@@ -7,7 +7,7 @@ use super::file::{Caches, TableFile};
 use super::store::Store;
 use super::worker::Worker;
 use crate::free_space::FreeSpace;
-use quorate_table::TableError;
+use quorate_table::{DiskRoom, TableError};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -68,6 +68,11 @@ impl Generation {
         free.map_or(u64::MAX, |free| {
             free.len_bytes.saturating_sub(RESERVED_BUFFERS * buffer).max(buffer / 16)
         })
+    }
+
+    pub(super) fn disk_room(&self) -> Option<DiskRoom> {
+        let free = FreeSpace::of(&self.dir, self.options.reserve_bytes)?;
+        Some(DiskRoom { free_bytes: free.len_bytes, reserve_bytes: free.reserve_len_bytes })
     }
 
     /// Removes the files when the last reader is done.

@@ -32,8 +32,8 @@ use directory::Directory;
 use file::Caches;
 use generation::Generation;
 use quorate_table::{
-    Batch, Bounds, Direction, Engine, Persist, Read, Rows, Salvage, Snapshot, TableError, TableId,
-    Tables,
+    Batch, Bounds, Direction, DiskRoom, Engine, Persist, Read, Rows, Salvage, Snapshot, TableError,
+    TableId, Tables,
 };
 use quorate_types::Bytes;
 use state::{CommittedState, ReaderState};
@@ -301,6 +301,10 @@ impl Tables for DiskTables {
 
     fn spare_len_bytes(&self) -> u64 {
         self.generation.spare_len_bytes()
+    }
+
+    fn disk_room(&self) -> Option<DiskRoom> {
+        self.generation.disk_room()
     }
 }
 

@@ -40,6 +40,7 @@ impl Replica {
             .eviction()
             .filter(|limit| !(limit.policy.evicts() && keyspace.restrictions.stage.is_closed()));
         let shards = u64::from(keyspace.shard_count());
+        self.spill_limit.set_shards(shards);
         self.data.set_limit(
             limit.map(|limit| Eviction {
                 max_memory_bytes: limit.max_memory_bytes / shards,

@@ -27,6 +27,7 @@ mod placement;
 mod requests;
 mod responses;
 mod rows;
+mod spill_limit;
 pub mod status;
 mod wall_clock;
 
@@ -56,6 +57,7 @@ use quorate_types::{
 use requests::Requests;
 use responses::{PendingResponse, Responses};
 use rows::{Durable, Reader, RowStore};
+use spill_limit::SpillLimit;
 use status::ReplicaStatus;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -115,6 +117,7 @@ pub struct Replica {
     expired_at: Time,
     lag: Lag,
     pause: Pause,
+    spill_limit: SpillLimit,
     seeds: Rng,
     protocol: Config,
     requests: Requests,
@@ -205,6 +208,7 @@ impl Replica {
             expired_at: now,
             lag,
             pause: Pause::default(),
+            spill_limit: SpillLimit::new(now),
             seeds,
             protocol,
             requests: Requests::new(id),
@@ -413,7 +417,10 @@ impl Replica {
             Input::Suspected { members } => self.forwarding.set_suspected(members),
             Input::Distances { members } => self.forwarding.proximity.set_distances(members),
             Input::Unreachable { members } => self.forwarding.set_unreachable(members),
-            Input::Rooms { rooms } => self.pause.set_rooms(rooms),
+            Input::Rooms { rooms } => {
+                self.pause.set_rooms(rooms);
+                self.spill_limit.expire(now);
+            }
             Input::Durable { index, .. } => self.on_rows_durable(now, index, out),
             Input::LogGrown { .. } => self.rows.hurry(now),
             Input::DiskFailed | Input::MachineFailed { .. } => self.fail(now, out),
@@ -421,13 +428,27 @@ impl Replica {
             _ => {}
         }
 
-        self.pause.update(&self.core, &self.protocol, self.rows.merge_deadline().is_some());
+        self.follow_room(now);
 
         // The data matches the version of the core now.
         while let Some(effect) = self.deferred.pop_front() {
             self.on_deferred(now, effect, out);
         }
         self.responses.release(now, || self.core.copied().collect(), out);
+    }
+
+    /// Decides whether this replica pauses, and whether its shard may spill more.
+    fn follow_room(&mut self, now: Time) {
+        self.spill_limit.update(now, self.data.spilled_bytes(), || self.rows.disk_room());
+        let is_exceeded = self.spill_limit.is_exceeded();
+        let is_merging = self.rows.merge_deadline().is_some();
+        self.pause.update(&self.core, &self.protocol, is_merging, is_exceeded);
+
+        // A paused replica takes no updates, so it has no reason to stop them.
+        self.core.set_backpressure(is_exceeded && !self.is_paused());
+        let mut has_backpressure = self.core.has_backpressure();
+        bug!(BACKPRESSURE_IGNORED, has_backpressure = is_exceeded);
+        self.data.set_backpressure(has_backpressure);
     }
 
     fn on_tick(&mut self, now: Time, unix: Option<UnixMs>, out: &mut Vec<Effect>) {

@@ -5,6 +5,9 @@
 //! lost them. So the others count it as down, and it catches up later like one that was away. It
 //! falls silent only when another replica has its own writes.
 //!
+//! While a replica pauses, nothing becomes stable, and no replica can sweep. So a replica that is
+//! full of spilled rows does not pause. Its shard refuses writes instead, until the sweep.
+//!
 //! **Invariant:** a pause only loses messages and refuses requests. So no guarantee of the data
 //! depends on it, even if the members disagree about it.
 //!
@@ -37,8 +40,18 @@ impl Pause {
     }
 
     /// Call this when the rooms, the replicas or the quorums may have changed. `is_merging`: chunks
-    /// of another replica wait for their merge.
-    pub fn update(&mut self, core: &Leaderless, config: &Config, is_merging: bool) {
+    /// of another replica wait for their merge. `has_spilled_much`: it exceeds its spill limit.
+    pub fn update(
+        &mut self,
+        core: &Leaderless,
+        config: &Config,
+        is_merging: bool,
+        has_spilled_much: bool,
+    ) {
+        // A merge can end with many spilled rows. But these end no pause: the live data of any
+        // paused replica expires, and its shard would stop again and again.
+        let must_stay = (has_spilled_much || is_merging) && !self.is_paused();
+
         let rooms = &self.rooms;
         self.room = rooms.of(config.node);
         self.is_too_far_behind |= is_merging;
@@ -58,7 +71,9 @@ impl Pause {
             Room::Ample => false,
             // Without this margin, the first updates after a pause would begin the next one.
             Room::Tight | Room::Recovering | Room::Low => self.is_spared && can_continue,
-            Room::Full | Room::Exhausted => replicas.contains(config.node) && can_continue,
+            Room::Full | Room::Exhausted => {
+                replicas.contains(config.node) && can_continue && !must_stay
+            }
         };
         bug!(FULL_REPLICA_TAKES_UPDATES, self.is_spared = false);
 
@@ -93,14 +108,14 @@ impl Pause {
             Body::Fetch(fetch) if fetch.version.is_empty() => false,
             Body::Fetch(_) | Body::Query { .. } => self.is_silent(core),
             // They say whether the others have its writes.
-            Body::Acknowledge(_) => false,
+            Body::Acknowledge(_) | Body::Backpressure => false,
         }
     }
 
     /// Whether this message of the core must not be sent.
     pub fn withholds(&self, core: &Leaderless, body: &Body) -> bool {
         match body {
-            Body::Fetch(_) => self.is_paused(),
+            Body::Fetch(_) | Body::Backpressure => self.is_paused(),
             // These respond to a request that it has not ignored.
             Body::Rows(_) => false,
             Body::Acknowledge(has) => has.request.is_none() && self.is_silent(core),

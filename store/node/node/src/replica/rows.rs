@@ -9,7 +9,9 @@
 use super::incoming::{self, Unmerged};
 use quorate_crdt::{MergedData, TABLES, rows_since};
 use quorate_leaderless::{Fetch, Leaderless, Record, Recovered, Replicas, RequestId, Rows};
-use quorate_table::{Batch, Direction, Persist, Read, Snapshot, TableError, TableId, Tables};
+use quorate_table::{
+    Batch, Direction, DiskRoom, Persist, Read, Snapshot, TableError, TableId, Tables,
+};
 use quorate_types::codec::{self, Codec, DecodeError, Write, decode_whole};
 use quorate_types::{Bytes, Dot, LogIndex, NodeId, ReplicaId, Time, VersionVector};
 use std::collections::BTreeMap;
@@ -154,6 +156,10 @@ impl RowStore {
 
     pub fn tables(&self) -> &dyn Read {
         &*self.tables
+    }
+
+    pub fn disk_room(&self) -> Option<DiskRoom> {
+        self.tables.disk_room()
     }
 
     pub fn persist_handle(&self) -> Arc<dyn Persist> {

@@ -42,6 +42,7 @@ pub fn kind(message: &PeerMessage) -> (&'static str, Term) {
                 leaderless::Body::Query { .. } => "Query",
                 leaderless::Body::Fetch(_) => "Fetch",
                 leaderless::Body::Rows(_) => "Rows",
+                leaderless::Body::Backpressure => "Backpressure",
             };
             return (kind, Term(0));
         }
@@ -163,7 +164,7 @@ fn about_replicas(message: &leaderless::Message) -> String {
             dots.join(" ")
         }
         leaderless::Body::Acknowledge(has) => has.version.to_string(),
-        leaderless::Body::Query { .. } => String::new(),
+        leaderless::Body::Query { .. } | leaderless::Body::Backpressure => String::new(),
         leaderless::Body::Fetch(fetch) => format!("beyond {}", fetch.version),
         leaderless::Body::Rows(rows) => format!("chunk {} of {}", rows.sequence, rows.version),
     }
