@@ -239,8 +239,10 @@ impl Cluster {
                             self.shown.insert(sequence, shown);
                             body = *response;
                         }
-                        let ShardResponse::Replies(replies) = body else {
-                            panic!("nobody watches")
+                        let replies = match body {
+                            ShardResponse::Replies(replies) => replies,
+                            ShardResponse::Rows { rows, .. } => vec![Reply::Bulk(rows)],
+                            _ => panic!("nobody watches"),
                         };
                         self.outcomes.insert(sequence, Ok(replies));
                     }
@@ -823,7 +825,7 @@ fn a_paused_replica_repairs_a_damaged_one() {
 }
 
 #[test]
-fn a_paused_replica_is_no_source_of_a_backup() {
+fn a_paused_replica_gets_a_backup_from_another_one() {
     let mut cluster = Cluster::new();
     cluster.run(100);
     cluster.set_rooms([Room::Ample, Room::Tight, Room::Full]);
@@ -831,7 +833,8 @@ fn a_paused_replica_is_no_source_of_a_backup() {
 
     let request = cluster.request(3, ShardRequest::ReadRows { backup: 1, chunk: 0 });
     cluster.run(10);
-    assert_eq!(cluster.outcomes[&request], Err(RequestFailure::DiskFailed));
+    let Ok([Reply::Bulk(rows)]) = cluster.outcomes[&request].as_deref() else { panic!("no rows") };
+    assert!(rows.windows(5).any(|bytes| bytes == b"apple"), "it has the write since the pause");
 }
 
 #[test]

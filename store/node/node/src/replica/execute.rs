@@ -71,6 +71,13 @@ impl Replica {
         let mut reads = BTreeMap::<usize, Vec<QuorumRequest>>::new();
         let mut others = Vec::new();
         for (request, quorum) in requests {
+            // A backup needs the writes since the pause, and any replica can serve it.
+            if self.is_paused() && admit::is_backup(&request.body) && self.forwarding.is_possible()
+            {
+                self.forwarding.forward(now, [(request, quorum)], out);
+                continue;
+            }
+
             let read_quorum = quorum.reads.map_or(self.protocol.read_quorum, usize::from);
             let must_query = read_quorum > 1 && is_ready && admit::has_read(&request.body);
             if must_query && self.is_paused() {

@@ -58,6 +58,9 @@ pub struct Forwarding {
     /// Other replicas with the data, in order of preference.
     replicas: Vec<NodeId>,
     pub(super) proximity: Proximity,
+    /// Whether the keyspace has declared `replicas`. Otherwise, clients expect the data of their
+    /// own node, and only backups are forwarded.
+    pub(super) takes_all_requests: bool,
     /// When requests can return to the nearest replica.
     return_at: Time,
     /// The nodes that the failure detector suspects.
@@ -80,6 +83,7 @@ impl Forwarding {
             waiting: Vec::new(),
             replicas: Vec::new(),
             proximity: Proximity::default(),
+            takes_all_requests: false,
             return_at: Time(0),
             suspected: Arc::default(),
             unreachable: Arc::default(),

@@ -22,8 +22,10 @@ impl Replica {
         let me = self.core.replica().node;
         if placement.replication_factor.is_some() {
             self.forwarding.proximity.set_regions(list, me, list.present.keys().copied());
-            self.forwarding.set_replicas(others(placement, list, me));
+            self.forwarding.takes_all_requests = true;
         }
+        self.forwarding.set_replicas(others(placement, list, me));
+
         self.placement = Some(placement.clone());
         let awaited_version = list
             .catalog
@@ -67,7 +69,9 @@ impl Replica {
         let stays =
             |placement: &Placement| placement.replicas.next.contains_key(&self.core.replica().node);
         let keeps = self.core.has_data() && self.placement.as_ref().is_none_or(stays);
-        self.forwarding.is_possible() && (!keeps || self.is_paused())
+        self.forwarding.takes_all_requests
+            && self.forwarding.is_possible()
+            && (!keeps || self.is_paused())
     }
 
     /// Other nodes have all data of this replica, and this node no longer needs it.
