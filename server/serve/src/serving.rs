@@ -299,7 +299,8 @@ async fn until_disk_has_space(nodes: &[Handle]) -> &str {
             if *was_full && !is_full {
                 return node.name();
             }
-            *was_full |= is_full;
+            // The disk may have been full only between two of these checks.
+            *was_full |= is_full || has_stopped && node.has_full_tables();
         }
     }
 }

@@ -58,6 +58,12 @@ impl DiskSpace {
         self.disks(|disks| disks.is_low_here())
     }
 
+    /// Whether it has less now. Measures it.
+    pub fn is_low_now(&self) -> bool {
+        self.check();
+        self.is_low_here()
+    }
+
     /// The fullest disk at the last check. `None` without a disk.
     pub fn free(&self) -> Option<FreeSpace> {
         *self.free.hold()

@@ -312,6 +312,12 @@ impl Handle {
         self.inner.shared.monitor.with(|monitor| monitor.disks().is_memory_full_here())
     }
 
+    /// Whether the log has stopped because tables found no space while the disk was almost full.
+    #[must_use]
+    pub fn has_full_tables(&self) -> bool {
+        self.inner.shared.has_full_tables()
+    }
+
     /// Whether this node is full, and the default keyspace continues without it. Then it refuses
     /// the requests that need a leader.
     #[must_use]

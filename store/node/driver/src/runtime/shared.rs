@@ -463,8 +463,7 @@ impl NodeShared {
 
     /// Records that the tables of a keyspace have failed. `is_full`: for lack of space.
     pub fn fail_tables(&self, keyspace: &str, detail: &str, is_full: bool) {
-        let is_low = self.disk_space.is_low_here();
-        let failure = NodeFailure::of_tables(keyspace, detail, is_full, is_low);
+        let failure = NodeFailure::of_tables(keyspace, detail, is_full, &self.disk_space);
         let stops_log = matches!(failure, NodeFailure::Log { .. });
         // The failure is recorded before the log stops, and drops its barriers.
         self.fail(failure);
@@ -534,8 +533,9 @@ pub enum NodeFailure {
 impl NodeFailure {
     /// Tables without space stop the log, and the node waits for space. That needs a disk that
     /// counts as low. Otherwise, the node could not tell when it has space again.
-    fn of_tables(keyspace: &str, detail: &str, is_full: bool, is_low: bool) -> NodeFailure {
-        if is_full && is_low {
+    fn of_tables(keyspace: &str, detail: &str, is_full: bool, disk: &DiskSpace) -> NodeFailure {
+        // Another program can have filled the disk since its last measurement.
+        if is_full && disk.is_low_now() {
             let detail = format!("no space is left on the disk for keyspace {keyspace}");
             NodeFailure::Log { detail: detail.into() }
         } else {
@@ -572,13 +572,24 @@ impl NodeFailure {
 
 #[cfg(test)]
 mod tests {
-    use super::NodeFailure;
-    use quorate_types::LogIndex;
+    use super::{DiskSpace, NodeFailure, PeerMonitor};
+    use crate::config::StorageOptions;
+    use quorate_types::{LogIndex, NodeId, Time};
 
     #[test]
     fn a_node_survives_tables_without_space_on_a_low_disk() {
-        let stops =
-            |is_full, is_low| NodeFailure::of_tables("a", "error", is_full, is_low).stops_node();
+        let stops = |is_full, is_low| {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            let reserve_bytes = Some(if is_low { u64::MAX } else { 0 });
+            let options = StorageOptions { reserve_bytes, ..StorageOptions::default() };
+            let monitor = PeerMonitor::new(NodeId(1), Time(0), 0, None).into();
+            let disk = DiskSpace::new(Some(&dir.path().join("data")), options, monitor);
+
+            // The first measurement has found no disk, so only a new one shows that it is low.
+            std::fs::create_dir_all(dir.path().join("data/log")).expect("the directory is empty");
+            assert!(!disk.is_low_here());
+            NodeFailure::of_tables("a", "error", is_full, &disk).stops_node()
+        };
         assert!(!stops(true, true));
         assert!(stops(true, false));
         assert!(stops(false, true));
