@@ -13,7 +13,7 @@
 use crate::error::OpenError;
 use quorate_redis_data::{MemoryMeter, usable_memory_bytes};
 use quorate_table::{
-    Batch, Bounds, Direction, Persist, Read, Rows, Snapshot, TableError, TableId, Tables,
+    Batch, Bounds, Direction, DiskRoom, Persist, Read, Rows, Snapshot, TableError, TableId, Tables,
 };
 use quorate_types::Bytes;
 use std::ops::Deref;
@@ -143,6 +143,7 @@ impl Snapshot for Watched<Arc<dyn Snapshot>> {
     }
 }
 
+#[deny(clippy::missing_trait_methods, reason = "a default would hide what the tables report")]
 impl Tables for Watched<Box<dyn Tables>> {
     fn commit(&mut self, batch: Batch) -> Result<(), TableError> {
         self.inner.commit(batch)
@@ -166,5 +167,9 @@ impl Tables for Watched<Box<dyn Tables>> {
 
     fn spare_len_bytes(&self) -> u64 {
         self.inner.spare_len_bytes()
+    }
+
+    fn disk_room(&self) -> Option<DiskRoom> {
+        self.inner.disk_room()
     }
 }
