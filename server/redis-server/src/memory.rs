@@ -197,6 +197,9 @@ impl Memory {
 
     fn decide(&self, process: ProcessMemory, shards: &[ShardUsage]) {
         let ProcessMemory { max, used } = process;
+        // A node on its way to a pause must neither refuse writes, nor shrink the caches of others.
+        let allowed = if max == 0 { 0 } else { max.saturating_add(self.allowance_bytes()) };
+
         let (at_limit, budget) = &mut *self.0.at_limit.hold();
         let evictable =
             shards.iter().filter(|shard| shard.cache.is_some_and(|cache| cache.can_evict));
@@ -205,17 +208,14 @@ impl Memory {
             data: shards.iter().map(|shard| shard.len_bytes).sum(),
             evictable: evictable.map(|shard| shard.len_bytes).sum(),
         };
-        let is_full = usage.is_full(
-            if max == 0 { 0 } else { max.saturating_add(self.allowance_bytes()) },
-            at_limit,
-        );
+        let is_full = usage.is_full(allowed, at_limit);
         if !self.0.is_full.swap(is_full, Ordering::Relaxed) && is_full {
             tracing::warn!(
                 max,
                 "the process has reached its memory limit (maxmemory): writes of Redis clients are rejected, except in caches"
             );
         }
-        let share = budget.step(process, shards);
+        let share = budget.step(ProcessMemory { max: allowed, used }, shards);
         self.0.cache_share.store(share.0, Ordering::Relaxed);
         if share < CacheShare::FULL && !self.0.has_shrunk.swap(true, Ordering::Relaxed) {
             tracing::warn!(
@@ -278,6 +278,22 @@ impl MemoryMeter for Memory {
 #[cfg(test)]
 mod tests {
     use super::Usage;
+
+    #[test]
+    fn an_allowance_spares_the_caches() {
+        use super::{CacheShare, Memory, MemoryMeter, ProcessMemory, ShardUsage};
+
+        let cache = quorate_redis_data::CacheUsage { max_bytes: 1_000, can_evict: true };
+        let share = |allowance_bytes| {
+            let memory = Memory::new(1_000);
+            memory.set_allowance(allowance_bytes);
+            let shards = [ShardUsage { len_bytes: 900, cache: Some(cache) }];
+            memory.decide(ProcessMemory { max: 1_000, used: 1_100 }, &shards);
+            memory.cache_share()
+        };
+        assert!(share(0) < CacheShare::FULL);
+        assert_eq!(share(200), CacheShare::FULL);
+    }
 
     #[test]
     fn deleting_data_allows_writes_although_the_process_keeps_its_memory() {

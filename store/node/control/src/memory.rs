@@ -77,7 +77,8 @@ impl Memory {
 
         // An operator may have set the limit close to what the machine has.
         let usable = available_bytes.map_or(u64::MAX, usable_memory_bytes).max(max);
-        let pause_at = (max / 16).saturating_mul(PAUSE_SIXTEENTHS).min(usable - max / 16).max(max);
+        let clearly_above = (max / 16).saturating_mul(PAUSE_SIXTEENTHS);
+        let pause_at = clearly_above.min(usable - max / 16).max(max);
 
         // A paused replica gets no deletes. So one that has overshot together with the others stays.
         let is_leaving = may_pause && footprint > max;
@@ -85,7 +86,7 @@ impl Memory {
         let has_grown = self.full_at_bytes.is_some_and(|at| kept > at + footprint / GROWTH_SHARE);
         self.has_reached_pause |= has_grown && footprint >= pause_at;
 
-        self.room = if footprint > usable {
+        self.room = if footprint > usable.max(clearly_above) {
             Room::Exhausted
         } else if self.has_reached_pause {
             Room::Full
@@ -207,6 +208,15 @@ mod tests {
         };
         assert_eq!([allowance(1_600, 1_500, true), allowance(1_600, 1_500, false)], [312, 0]);
         assert_eq!([allowance(1_600, 3_200, true), allowance(1, 3_200, true)], [1_800, 0]);
+    }
+
+    #[test]
+    fn a_limit_near_the_size_of_the_machine_pauses_no_equal_node() {
+        let mut memory = Memory::default();
+        let shards = &[ShardUsage { len_bytes: 1_000, cache: None }];
+        let process = Some(ProcessMemory { max: 1_600, used: 1_650 });
+        memory.on_measured(Measurement { process, available_bytes: Some(1_600), shards }, false);
+        assert_eq!(memory.room(), Low);
     }
 
     #[test]

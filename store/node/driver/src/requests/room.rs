@@ -28,11 +28,15 @@ impl Handle {
     /// Passes the size of the process and of its data to the monitor.
     pub(crate) fn measure_memory(&self) {
         let Some(meter) = &self.inner.config.memory_meter else { return };
-        let measurement = Measurement {
-            process: meter.measure(),
-            available_bytes: self.inner.config.available_memory_bytes,
-            shards: &self.redis_usage(),
+        let process = meter.measure();
+        // A container can grow while its node runs. That is read only when it matters.
+        let is_near =
+            |at_start: u64| process.is_some_and(|process| process.used > at_start / 4 * 3);
+        let available_bytes = match self.inner.config.available_memory_bytes {
+            Some(at_start) if is_near(at_start) => quorate_os::available_memory_bytes(),
+            at_start => at_start,
         };
+        let measurement = Measurement { process, available_bytes, shards: &self.redis_usage() };
 
         let metadata = self.metadata();
         let monitor = &self.inner.shared.monitor;
