@@ -18,6 +18,11 @@ use quorate_types::{Bytes, Lock};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+/// As on a real disk, a cleanup leaves space for the log and for other commits, but it can always
+/// write a little.
+const KEPT_FREE_BYTES: u64 = 768 << 10;
+const SPARE_MIN_BYTES: u64 = 64 << 10;
+
 /// Spaces of tables on a simulated disk with delayed durability, in one process's memory. Clones
 /// share them.
 ///
@@ -40,6 +45,7 @@ struct Slots {
     /// Handles of an earlier process are dead.
     process: u64,
     next_commit_fails: bool,
+    capacity_bytes: Option<u64>,
 }
 
 type SlotId = u64;
@@ -58,6 +64,12 @@ struct Slot {
 impl Slot {
     fn visible(&self) -> &Arc<Maps> {
         self.unsynced.last().map_or(&self.durable, |(_, state)| state)
+    }
+
+    /// The files, and the commits that are on their way into files.
+    fn len_bytes(&self) -> u64 {
+        let unsynced: usize = self.unsynced.iter().map(|(batch, _)| batch.len_bytes()).sum();
+        self.files.len_bytes() + unsynced as u64
     }
 
     /// Makes the first `commits` of the unsynced ones durable and forgets the others.
@@ -85,6 +97,15 @@ impl Slots {
         self.next_slot += 1;
         self.slots.insert(id, Slot::default());
         id
+    }
+
+    fn len_bytes(&self) -> u64 {
+        self.slots.values().map(Slot::len_bytes).sum()
+    }
+
+    /// `None` without a limit.
+    fn free_bytes(&self) -> Option<u64> {
+        Some(self.capacity_bytes?.saturating_sub(self.len_bytes()))
     }
 
     /// Staged tables are unfinished, and are lost with the process that staged them.
@@ -125,6 +146,28 @@ impl LaggingEngine {
     pub fn unsynced(&self, space: &str) -> usize {
         let state = self.state.hold();
         state.live.get(space).map_or(0, |slot| state.slots[slot].unsynced.len())
+    }
+
+    /// The disk space of all tables, with their garbage and with the staged ones.
+    #[must_use]
+    pub fn len_bytes(&self) -> u64 {
+        self.state.hold().len_bytes()
+    }
+
+    /// Limits [`LaggingEngine::len_bytes`]. A commit beyond that fails with [`TableError::Full`].
+    /// `None` removes the limit.
+    pub fn set_capacity_bytes(&self, capacity_bytes: Option<u64>) {
+        self.state.hold().capacity_bytes = capacity_bytes;
+    }
+
+    /// Executes the merges that a node with this reserve would, if the capacity is limited.
+    pub fn reclaim(&self, reserve_len_bytes: u64) {
+        let mut state = self.state.hold();
+        for id in state.live.values().copied().collect::<Vec<_>>() {
+            let Some(free_bytes) = state.free_bytes() else { return };
+            let files = &mut state.slots.get_mut(&id).expect("tables have their slot").files;
+            files.reclaim(files.len_bytes() + free_bytes, reserve_len_bytes);
+        }
     }
 
     /// Simulates a power failure, which ends the process. `kept` is called for each space, in order
@@ -299,6 +342,10 @@ impl Tables for LaggingTables {
         if self.failed {
             return Err(failed("a commit failed"));
         }
+        if state.free_bytes().is_some_and(|free_bytes| batch.len_bytes() as u64 > free_bytes) {
+            self.failed = true;
+            return Err(TableError::Full);
+        }
         Arc::make_mut(&mut self.maps).apply(&batch);
         if let Some(slot) = state.slots.get_mut(&self.place.slot) {
             slot.unsynced.push((batch, Arc::clone(&self.maps)));
@@ -316,6 +363,12 @@ impl Tables for LaggingTables {
 
     fn len_bytes(&self) -> u64 {
         self.maps.len_bytes().max(1)
+    }
+
+    fn spare_len_bytes(&self) -> u64 {
+        let free_bytes = self.place.engine.state.hold().free_bytes();
+        free_bytes
+            .map_or(u64::MAX, |free| free.saturating_sub(KEPT_FREE_BYTES).max(SPARE_MIN_BYTES))
     }
 }
 
@@ -478,6 +531,18 @@ mod tests {
             engine.promote("one", unfinished).is_err(),
             "what was staged went with its process"
         );
+    }
+
+    #[test]
+    fn all_spaces_share_the_capacity() {
+        let engine = LaggingEngine::new();
+        let _one = lagging(&engine, "one", 1, 1);
+        engine.set_capacity_bytes(Some(engine.len_bytes() + 4));
+
+        put(&mut *engine.stage("one").unwrap(), 2).unwrap();
+        assert!(matches!(put(&mut *engine.open("two").unwrap(), 3), Err(TableError::Full)));
+        engine.restart();
+        put(&mut *engine.open("two").unwrap(), 3).expect("the staged tables are gone");
     }
 
     #[test]

@@ -106,6 +106,17 @@ impl MemoryFiles {
         self.set.plan(goal) && self.set.merge(free_len_bytes, write).expect(INFALLIBLE)
     }
 
+    pub(crate) fn len_bytes(&self) -> u64 {
+        self.set.len_bytes()
+    }
+
+    /// Executes the merges that a node would, if these files may grow to `capacity_bytes`.
+    pub(crate) fn reclaim(&mut self, capacity_bytes: u64, reserve_len_bytes: u64) {
+        let free_len_bytes = capacity_bytes.saturating_sub(self.len_bytes());
+        let goal = self.set.merge_goal(free_len_bytes, reserve_len_bytes);
+        self.merge_all(goal, capacity_bytes).expect("merges end, and release their inputs");
+    }
+
     /// Merges on a disk of this size, until nothing is left to merge or the disk is full.
     fn merge_all(&mut self, goal: MergeGoal, capacity: u64) -> Result<(), String> {
         for _ in 0..STEPS_PER_FILE_MAX * (self.set.files().count() + 1) {

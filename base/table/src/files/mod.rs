@@ -113,6 +113,16 @@ impl<F: SortedFile> FileSet<F> {
         self.files().map(F::len_bytes).sum()
     }
 
+    /// The goal of merges on a disk with this much free space.
+    #[must_use]
+    pub fn merge_goal(&self, free_len_bytes: u64, reserve_len_bytes: u64) -> MergeGoal {
+        // Garbage must not use the space that writes need before they reach the reserve.
+        match free_len_bytes.checked_sub(reserve_len_bytes) {
+            Some(headroom) if self.garbage_len_bytes() <= headroom => MergeGoal::Bounded,
+            _ => MergeGoal::LowDisk,
+        }
+    }
+
     /// An estimate of the space that merging all runs would free.
     #[must_use]
     pub fn garbage_len_bytes(&self) -> u64 {

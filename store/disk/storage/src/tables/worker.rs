@@ -171,25 +171,18 @@ impl Worker {
     /// Executes one merge step. Returns false if there is nothing to merge, or no space for it.
     fn merge(&mut self) -> Result<bool, TableError> {
         let free = FreeSpace::of(&self.path, self.reserve_bytes);
-        let is_low = free.is_some_and(FreeSpace::is_low);
-        if is_low {
+        if free.is_some_and(FreeSpace::is_low) {
             self.store.flush_deletes();
         }
         if !self.directory.files().is_reclaiming() {
             self.end_defragmenting(true);
         }
-        // Garbage must not use the space that writes need before they reach the reserve.
-        let headroom =
-            free.map_or(u64::MAX, |free| free.len_bytes.saturating_sub(free.reserve_len_bytes));
-        let is_tight = is_low || self.directory.files().garbage_len_bytes() > headroom;
-        if !self.directory.files_mut().plan(if is_tight {
-            MergeGoal::LowDisk
-        } else {
-            MergeGoal::Bounded
-        }) {
+        let free_len_bytes = free.map_or(u64::MAX, |free| free.len_bytes);
+        let reserve_len_bytes = free.map_or(0, |free| free.reserve_len_bytes);
+        let goal = self.directory.files().merge_goal(free_len_bytes, reserve_len_bytes);
+        if !self.directory.files_mut().plan(goal) {
             return Ok(false);
         }
-        let free_len_bytes = free.map_or(u64::MAX, |free| free.len_bytes);
         match self
             .directory
             .change(CompressionType::Lz4, |files, write| files.merge(free_len_bytes, write))
