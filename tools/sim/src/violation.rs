@@ -79,8 +79,8 @@ quorate_types::named! {
         /// If the only fault is that a leader cannot send large messages, other nodes serve clients
         /// again. If the only faults are slow disks, each shard gets at most two new leaders.
         Leaders = "a leader whose entries are lost goes, and slow disks cause no series of elections",
-        /// If the only faults are low disks, and perhaps one node that is down, each shard decides
-        /// by the room of its own replicas.
+        /// If nodes only run out of room or are down, each shard decides by the room of its own
+        /// replicas. While a majority of them is healthy, requests through healthy nodes succeed.
         Room = "a full node stops only the growth of shards that need it, and pauses in the others",
         /// A leader keeps the entries after a snapshot that it sends, unless its log has reached
         /// its limit.

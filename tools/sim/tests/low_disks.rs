@@ -1,13 +1,31 @@
-//! Tests that a full node stops only the shards that need it.
+//! Tests that a full node stops only the shards that need it, on disks with a capacity.
 
 use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::run;
-use quorate_testkit::seeds;
+use quorate_testkit::{assert_coverage, seeds};
+use std::collections::BTreeSet;
+
+/// The checks need calm moments, so they could all hold without ever running.
+const SITUATIONS: [&str; 6] = [
+    "sim: the shards served beside a paused replica",
+    "sim: the shards served beside a node without space",
+    "sim: a shard grew beside a full node without a replica",
+    "sim: a full shard refused a write",
+    "sim: a full shard got a delete",
+    "sim: equal nodes recovered by deletes",
+];
 
 #[test]
 fn each_shard_decides_by_the_room_of_its_replicas() {
     let options = DrawOptions { low_disks: true, ..DrawOptions::with([]) };
-    let violation =
-        |seed| Some(format!("seed {seed}: {}", run(&draw(seed, &options), false).violation?));
-    assert_eq!(seeds(60).filter_map(violation).collect::<Vec<_>>(), [""; 0]);
+    let mut reached = BTreeSet::new();
+    for seed in seeds(60) {
+        let outcome = run(&draw(seed, &options), false);
+        assert_eq!(outcome.violation, None, "seed {seed}");
+        reached.extend(outcome.coverage.into_keys());
+    }
+
+    for situation in SITUATIONS {
+        assert_coverage!(reached.contains(situation), "{situation}");
+    }
 }

@@ -124,6 +124,7 @@ quorate_types::bugs! {
     FULL_REPLICA_IGNORED, "full-replica-ignored", "A shard grows although its replicas are full.";
     FULL_MEMORY_IGNORED, "full-memory-ignored", "A shard grows although the memory of its replicas is full.";
     FULL_REPLICA_NEVER_PAUSES, "full-replica-never-pauses", "A full replica takes the entries of a shard that continues to grow.";
+    EXHAUSTED_REPLICA_CATCHES_UP, "exhausted-replica-catches-up", "A replica that its group needs catches up until its disk has no space left.";
     FULL_LEADER_STAYS, "full-leader-stays", "A full leader does not hand over, although its shard continues to grow.";
     SILENT_REPLICA_STANDS_IN, "silent-replica-stands-in", "A full replica pauses although the others have no quorum that responds.";
     // Workers.

@@ -61,7 +61,20 @@ pub fn with_only(
     faults: Vec<Fault>,
     description: &str,
 ) -> Scenario {
-    let faulty_ms = Some((faults[0].at_us + faults[0].for_us).div_ceil(1_000));
+    let faulty_ms = (faults[0].at_us + faults[0].for_us).div_ceil(1_000);
+    Scenario { faults, ..without_faults(seed, rng, options, nodes, faulty_ms, description) }
+}
+
+/// A cluster with the timing of production. The caller adds the faults of `description`.
+pub fn without_faults(
+    seed: u64,
+    rng: &mut Rng,
+    options: &DrawOptions,
+    nodes: u64,
+    faulty_ms: u64,
+    description: &str,
+) -> Scenario {
+    let faulty_ms = Some(faulty_ms);
     let [redis, leaderless, sharded] = [(); 3].map(|()| Some(rng.chance(1, 2)));
     let mut calm = DrawOptions {
         nodes: Some(nodes),
@@ -88,7 +101,7 @@ pub fn with_only(
         ..Settings::plain(nodes)
     };
     let note = drawn.note.replace("faults: none", &format!("faults: {description}"));
-    Scenario { note, settings, faults, core: (1..=nodes).collect(), ..drawn }
+    Scenario { note, settings, faults: Vec::new(), core: (1..=nodes).collect(), ..drawn }
 }
 
 /// The broken link is first.

@@ -27,7 +27,7 @@
 //! | `detection` | whether nodes notice stalls and failures |
 //! | `bad_leaders` | runs in which a leader loses large messages, or the disks stay slow |
 //! | `links` | whether nodes route around broken links; runs with one broken link |
-//! | `low_disks` | runs in which some disks stay low |
+//! | `low_disks` | runs in which disks have a capacity, and fill up |
 //! | `numbered` | clients that number their writes |
 //! | `redis` | Redis keyspaces |
 //! | `leaderless` | leaderless keyspaces |
@@ -127,7 +127,8 @@ pub struct DrawOptions {
     /// Whether many reads of shards are stale, also on nodes without a replica. No seed has that
     /// many by itself.
     pub stale_reads: bool,
-    /// Whether some disks stay low, and at most one node is down. No seed has such a run by itself.
+    /// Whether the disks have a capacity and fill up, and at most one node is down. No seed has
+    /// such a run by itself.
     pub low_disks: bool,
     /// Only these faults. Faults that need more nodes than the cluster has do not occur.
     pub faults: BTreeSet<FaultClass>,

@@ -1,7 +1,7 @@
 //! Validates settings and converts them to the configuration of a node.
 
-use super::Settings;
 use super::check::{Flaw, MAX_DRIFT_PPM, Mistake, PER_MILLE, field, keeps_to, within};
+use super::{DiskSettings, Settings};
 use quorate_consensus::raft::Config;
 use quorate_kv::KvOptions;
 use quorate_leaderless as leaderless;
@@ -12,6 +12,8 @@ use std::time::Duration;
 const MAX_FIRST_INDEX: u64 = 1 << 20;
 /// Far below the limit for one request.
 const MAX_VALUE_BYTES: u64 = 1 << 16;
+/// Far more than any run writes.
+const MAX_DISK_KIB: u64 = 1 << 30;
 
 impl Settings {
     /// The configuration of a node's Raft core.
@@ -90,6 +92,13 @@ impl Settings {
             within(name, number, 1, i64::MAX.cast_unsigned())?;
         }
 
+        if !self.disk_kib.is_empty() {
+            within("disk_kib", self.disk_kib.len() as u64, nodes, nodes)?;
+            within("segment_kib", self.disk.segment_kib, 0, DiskSettings::SEGMENT_MAX_KIB)?;
+        }
+        for kib in &self.disk_kib {
+            within("disk_kib", *kib, DiskSettings::RESERVE_KIB, MAX_DISK_KIB)?;
+        }
         for id in &self.lost_nodes {
             within("lost_nodes", *id, 1, nodes)?;
         }

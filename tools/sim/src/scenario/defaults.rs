@@ -38,6 +38,8 @@ impl Default for Settings {
             full_nodes: Vec::new(),
             lost_nodes: Vec::new(),
             size_factor: 0,
+            disk_kib: Vec::new(),
+            bulk_load: None,
         }
     }
 }

@@ -58,7 +58,7 @@ pub enum FaultKind {
     FailSync { target: Target },
     /// A node's disk is full. Afterwards an operator frees space and restarts the node.
     FullDisk { target: Target },
-    /// A node's disk has only its reserve left. Writes to it still succeed.
+    /// Another program leaves less than the reserve on a node's disk. Writes to it still succeed.
     LowDisk { target: Target },
     /// A write of a node's log goes to the wrong place. Then the power fails.
     MisdirectedWrite {

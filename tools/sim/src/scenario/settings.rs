@@ -1,5 +1,6 @@
 //! The behavior of nodes, disks and network without faults.
 
+use super::Keyspace;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -79,6 +80,12 @@ pub struct Settings {
     /// move by themselves. 0: controllers do not observe their shards.
     #[serde(skip_serializing_if = "is_zero")]
     pub size_factor: u64,
+    /// The capacity of each disk in phase one, in order of node ids. If absent, there is no limit.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub disk_kib: Vec<u64>,
+    /// A client fills this keyspace with large values, and deletes them later. It needs `disk_kib`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bulk_load: Option<Keyspace>,
 }
 
 /// The network. A message takes `base_us`, plus up to `jitter_us`, plus up to `tail_ms` if it is a
@@ -151,6 +158,15 @@ pub struct ClockSettings {
 
 pub(super) fn is_zero(number: &u64) -> bool {
     *number == 0
+}
+
+impl DiskSettings {
+    /// On a disk with a capacity, a byte stands for this many. So a run fills it within seconds.
+    pub const SCALE: u64 = 128;
+    /// The reserve of production, at that scale.
+    pub const RESERVE_KIB: u64 = 2 << 10;
+    /// The largest segment for which that reserve is enough.
+    pub const SEGMENT_MAX_KIB: u64 = 64;
 }
 
 impl Bounds {

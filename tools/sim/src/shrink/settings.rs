@@ -80,6 +80,7 @@ pub(super) fn simplify(search: &mut Search<'_>) {
     attempt(search, |scenario| scenario.settings.workers.clear());
     attempt(search, |scenario| scenario.settings.backup = false);
     attempt(search, |scenario| scenario.settings.size_factor = 0);
+    attempt(search, |scenario| scenario.settings.bulk_load = None);
     attempt(search, |scenario| scenario.settings.repair_after_ms = 0);
     attempt(search, |scenario| scenario.settings.lost_nodes.clear());
     attempt(search, |scenario| scenario.settings.lease_reads_ppm = None);

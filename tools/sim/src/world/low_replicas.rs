@@ -1,22 +1,23 @@
 //! The part of the check in `low_disks.rs` that concerns replicas without a leader.
 
 use crate::world::World;
+use crate::world::low_disks::Spared;
 use quorate_node::Replica;
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Level};
-use quorate_types::{GroupId, LogIndex, NodeId};
+use quorate_types::NodeId;
 
 impl World {
-    /// How many of these replicas run with room, and how many on a low disk.
+    /// How many of these replicas are healthy, and how many are full.
     fn count_rooms(&self, replicas: impl Iterator<Item = NodeId>) -> (usize, usize) {
-        let up: Vec<NodeId> = replicas.filter(|id| self.hosts.is_up(*id)).collect();
-        let full = up.iter().filter(|id| self.is_full(**id)).count();
-        (up.len() - full, full)
+        let replicas: Vec<NodeId> = replicas.collect();
+        let healthy = replicas.iter().filter(|id| self.is_healthy(**id)).count();
+        (healthy, replicas.iter().filter(|id| self.is_full(**id)).count())
     }
 
-    /// Whether some of these replicas are full, and at least as many run with room.
+    /// Whether there is a healthy replica for each full one, and at least one.
     pub(super) fn has_stand_ins(&self, replicas: impl Iterator<Item = NodeId>) -> bool {
-        let (ample, full) = self.count_rooms(replicas);
-        (1..=ample).contains(&full)
+        let (healthy, full) = self.count_rooms(replicas);
+        healthy >= full.max(1)
     }
 
     /// Whether the shard of this replica has its quorums without its full replicas.
@@ -32,30 +33,32 @@ impl World {
         self.count_rooms(replicas.nodes()).0 >= usize::from(needed).min(replicas.nodes().count())
     }
 
-    /// The replicas of the nodes that run, if their shard should continue without its full ones.
-    fn with_stand_ins<'a>(&'a self, up: &'a [NodeId]) -> impl Iterator<Item = &'a Replica> {
-        let running = up.iter().filter_map(|id| self.hosts.running(*id));
-        let replicas = running.flat_map(|running| running.workers.replicas());
-        replicas.filter(|replica| self.has_stand_ins(replica.core().replicas().nodes()))
+    /// The replicas whose shards may do without them, on nodes that are not healthy.
+    fn dispensable_without_leader(&self) -> impl Iterator<Item = &Replica> {
+        self.running().flat_map(|running| running.workers.replicas()).filter(|replica| {
+            let id = replica.core().replica().node;
+            let replicas = replica.core().replicas();
+            let keeps = replicas.nodes().any(|node| node == id);
+            keeps && !self.is_healthy(id) && self.has_stand_ins(replicas.nodes())
+        })
     }
 
-    /// The replicas that must pause, each with the end of its log.
-    pub(super) fn spared_without_leader(&self, up: &[NodeId]) -> Vec<(NodeId, GroupId, LogIndex)> {
+    /// The replicas that must pause.
+    pub(super) fn spared_without_leader(&self) -> impl Iterator<Item = Spared> {
         let is_spared = |replica: &&Replica| {
-            let id = replica.core().replica().node;
-            let keeps = replica.core().replicas().nodes().any(|node| node == id);
-            keeps && self.is_full(id) && self.has_ample_quorums(replica)
+            self.must_pause(replica.core().replica().node) && self.has_ample_quorums(replica)
         };
         let position = |replica: &Replica| {
             (replica.core().replica().node, replica.id(), replica.core().position())
         };
-        self.with_stand_ins(up).filter(is_spared).map(position).collect()
+        self.dispensable_without_leader().filter(is_spared).map(position)
     }
 
-    /// The nodes that requests without a leader can count on. Full ones count as down, unless all
-    /// shards keep them.
-    pub(super) fn usable_without_leader(&self, up: &[NodeId]) -> Vec<NodeId> {
-        let keeps_all = self.with_stand_ins(up).next().is_none();
-        up.iter().copied().filter(|id| keeps_all || !self.is_full(*id)).collect()
+    /// The nodes that requests without a leader can count on: the healthy ones, and the others if
+    /// all shards keep them.
+    pub(super) fn usable_without_leader(&self) -> Vec<NodeId> {
+        let keeps_all = self.dispensable_without_leader().next().is_none();
+        let is_usable = |id: &NodeId| self.is_healthy(*id) || keeps_all && self.can_work(*id);
+        self.hosts.ids().into_iter().filter(is_usable).collect()
     }
 }

@@ -185,7 +185,11 @@ impl World {
             }
             Event::Local { node, incarnation, what } => {
                 if self.hosts[&node].is_running_as(incarnation) {
+                    let may_write = what.may_write();
                     self.handle_local(node, what);
+                    if may_write {
+                        self.on_disk_written(node);
+                    }
                 }
             }
             Event::Restart { node } => self.restart(node),

@@ -126,6 +126,8 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         full_nodes: Vec::new(),
         lost_nodes: Vec::new(),
         size_factor: 0,
+        disk_kib: Vec::new(),
+        bulk_load: None,
     };
     Scenario {
         format: FORMAT,

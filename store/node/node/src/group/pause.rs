@@ -65,6 +65,7 @@ impl Pause {
         if self.room == Room::Exhausted && is_for_catching_up(body) {
             self.is_too_far_behind = true;
         }
+        bug!(EXHAUSTED_REPLICA_CATCHES_UP, self.is_too_far_behind = false);
 
         let is_ignored =
             self.is_paused(raft) && (body.is_of_leader() || matches!(body, Body::TimeoutNow));

@@ -27,20 +27,36 @@ impl World {
         healed: &[NodeId],
         next: &mut RequestId,
     ) -> Vec<RequestId> {
+        let is_served = |world: &World, declared: &declaration::Keyspace, group| {
+            declared.level.has_leader()
+                || healed.contains(&node) && can_serve(declared, group, healed, false, &world.env)
+        };
+        self.probe_if(node, next, true, &is_served)
+    }
+
+    /// As [`World::probe`], for the shards that `is_wanted` selects, and for the default keyspace
+    /// if `with_default` is set.
+    pub(crate) fn probe_if(
+        &mut self,
+        node: NodeId,
+        next: &mut RequestId,
+        with_default: bool,
+        is_wanted: &dyn Fn(&World, &declaration::Keyspace, GroupId) -> bool,
+    ) -> Vec<RequestId> {
         let first = *next;
-        let put = PutRequest { key: format!("probe/{node}").into(), ..PutRequest::default() };
-        self.kv(node).write(first, quorate_kv::Command::Put(put).into(), PROBE_TIMEOUT);
-        self.kv(node).read(first + 1, PROBE_TIMEOUT, Duration::ZERO);
-        *next += 2;
+        if with_default {
+            let put = PutRequest { key: format!("probe/{node}").into(), ..PutRequest::default() };
+            self.kv(node).write(first, quorate_kv::Command::Put(put).into(), PROBE_TIMEOUT);
+            self.kv(node).read(first + 1, PROBE_TIMEOUT, Duration::ZERO);
+            *next += 2;
+        }
         for keyspace in Keyspace::ALL.into_iter().filter(|keyspace| *keyspace != Keyspace::Default)
         {
             let Some(declared) = self.env.checks.catalog().serving(keyspace.name()).cloned() else {
                 continue;
             };
             for group in declared.shards() {
-                let is_served =
-                    || healed.contains(&node) && can_serve(&declared, group, healed, &self.env);
-                if !declared.level.has_leader() && !is_served() {
+                if !is_wanted(self, &declared, group) {
                     continue;
                 }
                 let is_last = first < FIRST_LINK_PROBE;
@@ -91,13 +107,13 @@ fn for_shard(keyspace: Keyspace, shard: usize, is_last: bool, shards: ShardSet) 
     requests.map(|body| call(keyspace, body))
 }
 
-fn call(keyspace: Keyspace, body: Request) -> RedisCall {
+pub(super) fn call(keyspace: Keyspace, body: Request) -> RedisCall {
     let seen = LogIndex(0);
     let timeout = Some(PROBE_TIMEOUT);
     RedisCall { keyspace, work: RedisWork::Execute(body), seen, max_staleness: None, timeout }
 }
 
-fn request<'a>(commands: impl IntoIterator<Item = Vec<&'a str>>) -> Request {
+pub(super) fn request<'a>(commands: impl IntoIterator<Item = Vec<&'a str>>) -> Request {
     let command = |args: Vec<&str>| {
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes()));
         Command::parse(args.collect(), 0).expect("all are commands")
@@ -105,12 +121,13 @@ fn request<'a>(commands: impl IntoIterator<Item = Vec<&'a str>>) -> Request {
     Request::Commands(commands.into_iter().map(command).collect())
 }
 
-/// Whether enough replicas of a shard are in `healed`. A sharded keyspace needs all of them,
-/// because a node can still send requests to one that is down.
-fn can_serve(
+/// Whether enough replicas of a shard are in `healed`. Unless the failure detectors `have_settled`,
+/// a sharded keyspace needs all of them, because a node can send requests to one that is down.
+pub fn can_serve(
     declared: &declaration::Keyspace,
     group: GroupId,
     healed: &[NodeId],
+    have_settled: bool,
     env: &Environment,
 ) -> bool {
     let Some(placement) = env.checks.members().replicas.get(&group) else {
@@ -120,5 +137,6 @@ fn can_serve(
     let working = nodes.clone().filter(|node| healed.contains(node)).count();
     let copies = declared.writes.max(declared.reads).filter(|_| declared.level == Level::Eventual);
     let needed = usize::from(copies.unwrap_or(1)).min(nodes.len());
-    working >= if placement.replication_factor.is_some() { nodes.len() } else { needed }
+    let needs_all = placement.replication_factor.is_some() && !have_settled;
+    working >= if needs_all { nodes.len() } else { needed }
 }

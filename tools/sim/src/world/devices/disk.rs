@@ -1,9 +1,12 @@
 //! The disk of a host, with the faults that are planned for it.
 //!
+//! A disk can have a capacity, which its log, its tables and another program share. A node that
+//! fills its own disk has a bug, with [one exception](HostDisk::allow_overflow).
+//!
 //! **Invariant:** the log and the tables fail only because of a planned fault or damage. Anything
 //! else is a violation, so the disk knows the reasons.
 
-use crate::scenario::Wiped;
+use crate::scenario::{DiskSettings, Wiped};
 use crate::world::devices::damaged_tables::DamagedEngine;
 use quorate_node::Room;
 use quorate_storage::FaultyDisk;
@@ -19,8 +22,12 @@ const ASTRAY_EVIDENCE: u64 = 3;
 /// The alignment of the batches in the log, and the size of a small one.
 const BLOCK_BYTES: usize = 4096;
 const USED_BYTES: u64 = 100;
-/// The free space of a low disk.
-const LOW_FREE_BYTES: u64 = 200 << 20;
+const RESERVE_BYTES: u64 = DiskSettings::RESERVE_KIB << 10;
+/// What another program leaves free on a low disk.
+const LOW_FREE_BYTES: u64 = RESERVE_BYTES / 32 * 25;
+/// Simulated writes take no time for their size. A real disk takes about this much between two
+/// measurements, at the simulated scale.
+const UNMEASURED_MAX_BYTES: u64 = RESERVE_BYTES / 16;
 
 pub struct HostDisk {
     /// Everything except the tables.
@@ -34,6 +41,12 @@ pub struct HostDisk {
     sync_fails: bool,
     /// Extra duration of syncs, by fault.
     slow_sync_us: BTreeMap<usize, u64>,
+    capacity_bytes: Option<u64>,
+    /// The part of the capacity that another program holds, while any fault needs that.
+    foreign_bytes: u64,
+    /// What the node used at its last measurement.
+    measured_bytes: u64,
+    may_overflow: bool,
     /// Number of active faults that keep the disk full.
     full: u64,
     /// Number of active faults that leave only the reserve.
@@ -59,12 +72,22 @@ impl HostDisk {
             tables_fail: false,
             sync_fails: false,
             slow_sync_us: BTreeMap::new(),
+            capacity_bytes: None,
+            foreign_bytes: 0,
+            measured_bytes: 0,
+            may_overflow: false,
             full: 0,
             low: 0,
             astray: None,
             last_batch: None,
             is_last_batch_new: false,
         }
+    }
+
+    /// An empty disk of this size, or without a limit.
+    #[must_use]
+    pub fn with_capacity(seed: u64, capacity_bytes: Option<u64>) -> HostDisk {
+        HostDisk { capacity_bytes, ..HostDisk::new(seed) }
     }
 
     #[must_use]
@@ -112,19 +135,83 @@ impl HostDisk {
         self.full > 0
     }
 
-    /// `None` while there is plenty.
+    /// Whether there is a known reason for a write that finds no space.
     #[must_use]
-    pub fn free_bytes(&self) -> Option<u64> {
-        self.room().is_full().then_some(if self.is_full() { 0 } else { LOW_FREE_BYTES })
+    pub fn may_lack_space(&self) -> bool {
+        self.is_full() || self.may_overflow
+    }
+
+    /// A replica without a leader has missed a bulk load. If it is needed again, its rows may not
+    /// fit (ADR 70). Their chunks are not scaled either, so each takes half of the reserve.
+    pub fn allow_overflow(&mut self) {
+        self.may_overflow = true;
     }
 
     #[must_use]
-    pub fn room(&self) -> Room {
-        match self.low {
-            _ if self.is_full() => Room::Exhausted,
-            0 => Room::Ample,
-            _ => Room::Full,
+    pub fn has_capacity(&self) -> bool {
+        self.capacity_bytes.is_some()
+    }
+
+    fn files_len_bytes(&self) -> u64 {
+        self.files.files().iter().map(|(_, len_bytes)| len_bytes).sum()
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.files_len_bytes() + self.tables.intact.len_bytes()
+    }
+
+    /// `None` while there is plenty.
+    fn free_bytes(&self) -> Option<u64> {
+        match self.capacity_bytes {
+            Some(all) => Some(all.saturating_sub(self.foreign_bytes + self.used_bytes())),
+            None if self.is_full() => Some(0),
+            None => (self.low > 0).then_some(LOW_FREE_BYTES),
         }
+    }
+
+    /// The free space in the sizes of production, and the room that follows from it.
+    pub fn measure(&mut self) -> (Option<u64>, Room) {
+        if self.has_capacity() {
+            self.measured_bytes = self.used_bytes();
+        }
+        let free_bytes = self.free_bytes();
+        let room = free_bytes.map_or(Room::Ample, |free_bytes| Room::of(free_bytes, RESERVE_BYTES));
+        (free_bytes.map(|free_bytes| free_bytes * DiskSettings::SCALE), room)
+    }
+
+    /// Limits the log and the tables to what the others leave. Call this after one of them has
+    /// written. Returns whether a real node would have measured its disk by now.
+    pub fn share_space(&mut self) -> bool {
+        let Some(capacity_bytes) = self.capacity_bytes else { return false };
+        let own_bytes = capacity_bytes - self.foreign_bytes;
+        let files_bytes = self.files_len_bytes();
+        let tables_bytes = self.tables.intact.len_bytes();
+
+        self.files.set_capacity_bytes(Some(own_bytes.saturating_sub(tables_bytes)));
+        self.tables.intact.set_capacity_bytes(Some(own_bytes.saturating_sub(files_bytes)));
+        files_bytes + tables_bytes > self.measured_bytes + UNMEASURED_MAX_BYTES
+    }
+
+    /// Executes the merges that the free space calls for.
+    pub fn reclaim(&mut self) {
+        self.tables.intact.reclaim(RESERVE_BYTES);
+        self.share_space();
+    }
+
+    /// Another program takes all free space beyond `left_bytes`.
+    fn take_space(&mut self, left_bytes: u64) {
+        if let Some(free_bytes) = self.free_bytes().filter(|_| self.has_capacity()) {
+            self.foreign_bytes += free_bytes.saturating_sub(left_bytes);
+            self.share_space();
+        }
+    }
+
+    /// That program frees its space when its last fault has ended.
+    fn return_space(&mut self) {
+        if self.full + self.low == 0 {
+            self.foreign_bytes = 0;
+        }
+        self.share_space();
     }
 
     #[must_use]
@@ -135,13 +222,13 @@ impl HostDisk {
     /// Whether a fault can be the reason that the log fails.
     #[must_use]
     pub fn may_log_fail(&self) -> bool {
-        self.sync_fails || self.is_full() || self.is_harmed
+        self.sync_fails || self.may_lack_space() || self.is_harmed
     }
 
     /// Whether a fault can be the reason that the tables fail.
     #[must_use]
     pub fn may_tables_fail(&self) -> bool {
-        self.tables_fail
+        self.tables_fail || self.may_lack_space() && self.has_capacity()
     }
 
     pub fn slow_down(&mut self, fault: usize, extra_us: u64) {
@@ -164,8 +251,8 @@ impl HostDisk {
 
     /// A fault fills the disk.
     pub fn fill(&mut self) {
-        let used = self.files.files().iter().map(|(_, len_bytes)| len_bytes).sum();
-        self.files.set_capacity_bytes(Some(used));
+        self.files.set_capacity_bytes(Some(self.files_len_bytes()));
+        self.take_space(0);
         self.full += 1;
     }
 
@@ -175,14 +262,17 @@ impl HostDisk {
         if self.full == 0 {
             self.files.set_capacity_bytes(None);
         }
+        self.return_space();
     }
 
     pub fn begin_low(&mut self) {
+        self.take_space(LOW_FREE_BYTES);
         self.low += 1;
     }
 
     pub fn end_low(&mut self) {
         self.low = self.low.saturating_sub(1);
+        self.return_space();
     }
 
     pub fn misdirect_next_write(&mut self, at: u64) {
@@ -214,10 +304,14 @@ impl HostDisk {
         self.astray = None;
     }
 
-    /// Ends all faults. Damage remains.
+    /// Ends all faults, and lifts the capacity. Damage remains.
     pub fn heal(&mut self) {
         self.forget_plans();
         self.files.set_capacity_bytes(None);
+        self.tables.intact.set_capacity_bytes(None);
+        self.capacity_bytes = None;
+        self.foreign_bytes = 0;
+        self.may_overflow = false;
         self.full = 0;
         self.low = 0;
         self.slow_sync_us.clear();
@@ -382,7 +476,35 @@ impl HostDisk {
 
 #[cfg(test)]
 mod tests {
-    use super::{ASTRAY_EVIDENCE, HostDisk};
+    use super::{ASTRAY_EVIDENCE, HostDisk, RESERVE_BYTES, Room};
+    use quorate_storage::{Disk, DiskError};
+    use quorate_table::{Batch, Engine, TableError, TableId};
+    use std::path::Path;
+
+    #[test]
+    fn the_log_the_tables_and_another_program_share_the_capacity() {
+        let half = RESERVE_BYTES as usize / 2;
+        let mut disk = HostDisk::with_capacity(1, Some(2 * RESERVE_BYTES));
+        disk.files().create_dir(Path::new("/log")).unwrap();
+        let file = disk.files().create(Path::new("/log/1")).unwrap();
+        let mut tables = disk.tables().open("one").unwrap();
+        let mut batch = Batch::new();
+        batch.put(TableId(1), "key".into(), vec![0; half].into());
+
+        disk.begin_low();
+        assert_eq!(disk.measure().1, Room::Full);
+        disk.end_low();
+        file.write_at(0, &vec![0; half]).unwrap();
+        assert_eq!(disk.measure().1, Room::Ample);
+        tables.commit(batch.clone()).unwrap();
+        assert!(disk.share_space() && !disk.may_log_fail() && !disk.may_tables_fail());
+        assert_eq!(disk.measure().1, Room::Full);
+
+        disk.fill();
+        assert_eq!(disk.measure(), (Some(0), Room::Exhausted));
+        assert!(matches!(file.write_at(half as u64, &[0]), Err(DiskError::Full { .. })));
+        assert!(matches!(tables.commit(batch), Err(TableError::Full)));
+    }
 
     #[test]
     fn a_failure_is_explained_only_while_its_fault_is_active() {

@@ -124,6 +124,18 @@ pub enum Local {
 }
 
 impl Local {
+    /// Whether this is a step of a thread that writes to the disk.
+    #[must_use]
+    pub fn may_write(&self) -> bool {
+        matches!(
+            self,
+            Local::LogDone
+                | Local::LogReport { .. }
+                | Local::Housekeeping
+                | Local::MachineDone { .. }
+        )
+    }
+
     /// The shard that must be open for this event.
     #[must_use]
     pub fn shard(&self) -> Option<GroupId> {

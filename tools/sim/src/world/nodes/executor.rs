@@ -375,7 +375,9 @@ impl World {
             MachineEffect::PublishMessages { .. } => {}
             MachineEffect::EndTicket { .. } => unreachable!("it has become responses"),
             MachineEffect::ExpiryPostponed { .. } => {
-                unreachable!("these tables always have spare capacity")
+                unreachable!(
+                    "these tables always have spare capacity for the small values of leases"
+                )
             }
             MachineEffect::Skipped { index, source } => {
                 env.report_violation(

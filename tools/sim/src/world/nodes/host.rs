@@ -73,8 +73,9 @@ impl Host {
             id,
             clock: HostClock::new(env.scenario.settings.clocks[id.0 as usize - 1]),
             wall_clock: WallClock::new(id, env),
-            disk: HostDisk::new(
+            disk: HostDisk::with_capacity(
                 env.timeline.timing_seed().of(Topic::Survivors, id.0, 0).next_u64(),
+                env.scenario.settings.disk_kib.get(id.0 as usize - 1).map(|kib| kib << 10),
             ),
             running: None,
             incarnation: 0,

@@ -86,6 +86,8 @@ pub struct LogThread {
     reports_at: Time,
     /// The offset for [`HostDisk::set_last_batch`].
     last_batch: Option<u64>,
+    /// How much the log had written at the last [`LogThread::take_growth`] that returned true.
+    grown_at_bytes: u64,
     reader: Option<WalReader>,
     /// The position of the newest snapshot for each follower, in the current leadership.
     snapshots: BTreeMap<(GroupId, NodeId), LogIndex>,
@@ -114,6 +116,7 @@ impl LogThread {
             writing: 0,
             keeps_house: false,
             reports_at: now,
+            grown_at_bytes: 0,
             last_batch,
         }
     }
@@ -199,6 +202,7 @@ impl LogThread {
     fn fail(&mut self) -> Time {
         self.log = None;
         self.jobs.clear();
+        self.writing = 0;
         self.reports_at
     }
 
@@ -356,18 +360,39 @@ impl LogThread {
         coverage_points::LOG_FAILED.reach();
         let id = self.owner.node;
         env.timeline.note(id, || format!("the log fails: {error}"));
-        let at = self.fail();
         if !disk.may_log_fail() {
+            self.fail();
             return env.report_violation(
                 Invariant::Assertion,
                 format!("the log of node {id} fails: {error}"),
             );
         }
+        self.stop(env);
+    }
+
+    /// Ends the log, and reports that to the node.
+    pub fn stop(&mut self, env: &mut Environment) {
+        let at = self.fail();
         env.timeline.schedule_local_at(self.owner, at, Local::Report(Input::DiskFailed));
     }
 }
 
 impl LogThread {
+    /// [`quorate_storage::Wal::written_bytes`].
+    #[must_use]
+    pub fn written_bytes(&self) -> u64 {
+        if let Some(Log::Durable { wal, .. }) = &self.log { wal.written_bytes() } else { 0 }
+    }
+
+    /// Whether the log has written `len_bytes` since this last returned true.
+    pub fn take_growth(&mut self, len_bytes: u64) -> bool {
+        let has_grown = self.written_bytes() >= self.grown_at_bytes + len_bytes;
+        if has_grown {
+            self.grown_at_bytes = self.written_bytes();
+        }
+        has_grown
+    }
+
     /// [`quorate_storage::Wal::next_batch`].
     #[must_use]
     pub fn next_batch(&self) -> u64 {

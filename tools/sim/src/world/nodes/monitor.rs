@@ -1,16 +1,17 @@
 //! Gives the [`Monitor`] of each node its times and connections, and sends its messages.
 
+use crate::scenario::DiskSettings;
 use crate::world::environment::timing_seed::Topic;
 use crate::world::{Local, World, coverage_points};
 use quorate_control::monitor::{Effect, Monitor, Options, Protocols};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Input, PeerMessage};
+use quorate_node::{Group, Input, PeerMessage, Replica};
 use quorate_redis_data::UnixMs;
-use quorate_types::{NodeId, Time};
+use quorate_types::{NodeId, Time, reach};
 use std::time::Duration;
 
-/// Simulated entries are small. So for the allowance of a full node, its log writes a byte in this
-/// time.
+/// A disk without a capacity has no scale, and simulated entries are small. So for the allowance of
+/// a full node, its log writes a byte in this time.
 const LOGGED_BYTE_NS: u64 = 200;
 
 impl World {
@@ -32,15 +33,72 @@ impl World {
 
     pub(crate) fn poll_monitor(&mut self, id: NodeId) {
         let connections = self.connections(id);
-        let logged_bytes = self.env.now().0 / LOGGED_BYTE_NS;
-        let (running, disk) = self.hosts[&id].up_with_disk();
-        running.monitor.disks_mut().on_logged(logged_bytes);
-        running.monitor.disks_mut().on_measured(disk.free_bytes(), disk.room());
-        let metadata = running.known.list().clone();
+        self.maintain_disk(id);
+        self.measure_disk(id);
+        let metadata = self.host(id).up().known.list().clone();
         self.step_monitor(id, |monitor, now, unix, out| {
             monitor.poll(now, unix, &metadata, &connections, out);
         });
         self.follow_routes(id);
+    }
+
+    /// Does what the threads of the driver do on a disk with a capacity.
+    fn maintain_disk(&mut self, id: NodeId) {
+        let (running, disk) = self.hosts[&id].up_with_disk();
+        if !disk.has_capacity() || running.log.has_failed() {
+            return;
+        }
+
+        let bulk_load = self.env.scenario.settings.bulk_load;
+        if bulk_load.is_some_and(|keyspace| !keyspace.has_leader())
+            && running.workers.replicas().any(Replica::is_paused)
+        {
+            disk.allow_overflow();
+        }
+
+        if running.has_failed() && disk.may_lack_space() {
+            reach!("sim: a log stopped because the tables had no space");
+            running.log.stop(&mut self.env);
+        } else {
+            disk.reclaim();
+        }
+    }
+
+    fn measure_disk(&mut self, id: NodeId) {
+        let (running, disk) = self.hosts[&id].up_with_disk();
+        let logged_bytes = match disk.has_capacity() {
+            true => running.log.written_bytes() * DiskSettings::SCALE,
+            false => self.env.now().0 / LOGGED_BYTE_NS,
+        };
+        let is_paused = running.group(DEFAULT_GROUP).is_some_and(Group::is_paused);
+        let (free_bytes, room) = disk.measure();
+
+        let disks = running.monitor.disks_mut();
+        disks.on_logged(logged_bytes);
+        disks.set_paused(is_paused);
+        disks.on_measured(free_bytes, room);
+    }
+
+    /// The log or the tables of `id` may have grown.
+    pub(crate) fn on_disk_written(&mut self, id: NodeId) {
+        if !self.hosts.is_up(id) || !self.hosts[&id].disk.has_capacity() {
+            return;
+        }
+
+        if self.host(id).disk.share_space() {
+            self.measure_disk(id);
+            self.advise(id);
+        }
+
+        // As in the driver, replicas without a leader release the log after each segment.
+        let segment_bytes = self.env.scenario.settings.disk.segment_kib << 10;
+        let Some(running) = &mut self.hosts[&id].running else { return };
+        if running.log.take_growth(segment_bytes) {
+            let groups: Vec<_> = running.workers.replicas().map(Replica::id).collect();
+            for group in groups {
+                self.step(id, Input::LogGrown { group });
+            }
+        }
     }
 
     pub(crate) fn on_monitor_timer(&mut self, id: NodeId, at: Time) {
