@@ -37,6 +37,8 @@ mod redis;
 mod requests;
 pub(crate) mod restore;
 mod split;
+#[cfg(test)]
+mod three_voters;
 mod unsynced;
 mod vote_timer;
 

@@ -318,6 +318,7 @@ impl NonMembers {
 mod tests {
     use super::NonMembers;
     use crate::bugs;
+    use crate::group::three_voters::{self, hear};
     use crate::messages::redis_messages::ToMachine;
     use crate::{Effect, Group, Input, PeerMessage};
     use quorate_consensus::raft::{
@@ -328,26 +329,11 @@ mod tests {
 
     #[test]
     fn a_leaving_leader_hands_over_to_a_resigned_member_only_if_there_is_no_other() {
-        let configuration = Configuration::of_voters([1, 2, 3].map(NodeId).into());
-        let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
-        let restored = Restored { snapshot, ..Restored::default() };
-        let mut leader = Raft::new(Config::new(NodeId(1)), restored, Time(0), 1);
-        let now = Time::from_millis(500);
-        let hear = |member: &mut Raft, from, body| {
-            let message = Message { term: member.term(), body };
-            member.step(now, raft::Input::Message { from: NodeId(from), message }, &mut Vec::new());
-        };
+        let mut leader = three_voters::leader_after_resignation();
         let next_step = |member: &Raft| {
             let mut others = NonMembers { list: Some(Arc::default()), ..NonMembers::default() };
             others.step_towards(member, Configuration::of_voters([2, 3, 4].map(NodeId).into()))
         };
-
-        leader.step(now, raft::Input::Tick, &mut Vec::new());
-        hear(&mut leader, 2, Body::PreVoteReply { granted: true, gap_before: Term(0) });
-        for from in [2, 3] {
-            hear(&mut leader, from, Body::VoteReply { granted: true, gap_before: Term(0) });
-        }
-        hear(&mut leader, 2, Body::Resign { in_a_row: 1 });
 
         for id in [2, 3] {
             hear(&mut leader, id, Body::AppendAccepted { matched: LogIndex(1) });

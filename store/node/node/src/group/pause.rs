@@ -112,21 +112,16 @@ fn is_for_catching_up(body: &Body) -> bool {
 mod tests {
     use super::Pause;
     use crate::Room::{Ample, Exhausted, Full, Low, Recovering, Tight};
+    use crate::group::three_voters::{self, ELECTED_AT, hear};
     use crate::{Effect, Group, Input, PeerMessage, Room, Rooms};
-    use quorate_consensus::raft::{
-        self, Body, Config, Configuration, Entry, Message, Payload, Raft, Restored, SnapshotMeta,
-    };
+    use quorate_consensus::raft::{Body, Entry, Message, Payload, Raft};
     use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
     use std::sync::Arc;
 
     const GROUP: GroupId = GroupId(1);
 
-    /// Node 1 of three.
     fn follower() -> Group {
-        let configuration = Configuration::of_voters([1, 2, 3].map(NodeId).into());
-        let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
-        let restored = Restored { snapshot, ..Restored::default() };
-        Group::new(GROUP, Raft::new(Config::new(NodeId(1)), restored, Time(0), 1))
+        Group::new(GROUP, three_voters::follower())
     }
 
     fn set_rooms(group: &mut Group, all: [Room; 3]) {
@@ -189,25 +184,11 @@ mod tests {
 
     #[test]
     fn a_full_leader_hands_over_to_a_resigned_member_only_if_there_is_no_other() {
-        let configuration = Configuration::of_voters([1, 2, 3].map(NodeId).into());
-        let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
-        let restored = Restored { snapshot, ..Restored::default() };
-        let mut leader = Raft::new(Config::new(NodeId(1)), restored, Time(0), 1);
-        let now = Time::from_millis(500);
-        let hear = |member: &mut Raft, from, body| {
-            let message = Message { term: member.term(), body };
-            member.step(now, raft::Input::Message { from: NodeId(from), message }, &mut Vec::new());
-        };
+        let mut leader = three_voters::leader_after_resignation();
         let successor = |member: &Raft| {
-            Pause { is_spared: true, ..Pause::default() }.successor(now, &Rooms::default(), member)
+            let mut pause = Pause { is_spared: true, ..Pause::default() };
+            pause.successor(ELECTED_AT, &Rooms::default(), member)
         };
-
-        leader.step(now, raft::Input::Tick, &mut Vec::new());
-        hear(&mut leader, 2, Body::PreVoteReply { granted: true, gap_before: Term(0) });
-        for from in [2, 3] {
-            hear(&mut leader, from, Body::VoteReply { granted: true, gap_before: Term(0) });
-        }
-        hear(&mut leader, 2, Body::Resign { in_a_row: 1 });
 
         hear(&mut leader, 2, Body::AppendAccepted { matched: LogIndex(1) });
         assert_eq!(successor(&leader), Some(NodeId(2)));
