@@ -175,7 +175,8 @@ impl Pages {
     /// Whether old rows wait to be written again, and the disk has space for all of them.
     fn may_carry(&self, Sizes { memory_bytes, spare_bytes }: Sizes) -> bool {
         let written = self.len_bytes.saturating_sub(self.loaded_len_bytes);
-        self.needs_older && self.live_len_bytes(memory_bytes).saturating_sub(written) <= spare_bytes
+        // This needs an upper bound. `live_len_bytes` is far too low if the values have grown.
+        self.needs_older && memory_bytes.saturating_sub(written) <= spare_bytes
     }
 
     /// The tables and numbers of the older pages, the oldest first, if they must be freed one by
@@ -402,5 +403,23 @@ impl<'a> Writer<'a> {
         if !self.page.is_empty() {
             self.end_page();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Pages, Sizes};
+
+    #[test]
+    fn values_that_have_grown_are_carried_only_if_the_disk_has_space_for_them() {
+        // The last generation had small values, whose rows took a tenth of their memory.
+        let pages = Pages {
+            needs_older: true,
+            complete_len_bytes: 100,
+            complete_memory_bytes: Some(1_000),
+            ..Pages::default()
+        };
+        let may_carry = |spare_bytes| pages.may_carry(Sizes { memory_bytes: 500_000, spare_bytes });
+        assert_eq!([100_000, 500_000].map(may_carry), [false, true]);
     }
 }
