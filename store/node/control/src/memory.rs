@@ -90,7 +90,7 @@ impl Memory {
             Room::Exhausted
         } else if self.has_reached_pause {
             Room::Full
-        } else if footprint > max {
+        } else if footprint > max && !may_pause {
             Room::Low
         } else {
             Room::Tight
@@ -152,42 +152,45 @@ mod tests {
     }
 
     /// Each step has the data, the process, and the expected room.
-    fn check(steps: &[(u64, u64, Room)]) {
+    fn check(may_pause: bool, steps: &[(u64, u64, Room)]) {
         let mut memory = Memory::default();
         for (data, used, expect) in steps {
-            assert_eq!(measure(&mut memory, *data, 0, *used, true), *expect, "{data}, {used}");
+            assert_eq!(measure(&mut memory, *data, 0, *used, may_pause), *expect, "{data}, {used}");
         }
     }
 
     #[test]
     fn growing_data_uses_up_the_room() {
-        check(&[
-            (0, 100, Ample),
-            (1_000, 1_400, Ample),
-            (1_100, 1_600, Tight),
-            (1_200, 1_700, Low),
-            (1_300, 1_800, Full),
-            (1_300, 1_500, Full),
-            (1_500, 2_050, Exhausted),
-        ]);
+        check(
+            true,
+            &[
+                (0, 100, Ample),
+                (1_000, 1_400, Ample),
+                (1_100, 1_600, Tight),
+                (1_200, 1_700, Tight),
+                (1_300, 1_800, Full),
+                (1_300, 1_500, Full),
+                (1_500, 2_050, Exhausted),
+            ],
+        );
     }
 
     #[test]
     fn buffers_count_only_if_the_data_grows_beside_them() {
-        check(&[(1_000, 1_200, Ample), (1_000, 2_000, Ample), (1_000, 1_200, Ample)]);
-        check(&[(1_000, 1_200, Ample), (1_040, 2_000, Ample), (1_110, 2_000, Low)]);
+        check(false, &[(1_000, 1_200, Ample), (1_000, 2_000, Ample), (1_000, 1_200, Ample)]);
+        check(false, &[(1_000, 1_200, Ample), (1_040, 2_000, Ample), (1_110, 2_000, Low)]);
     }
 
     #[test]
     fn deleted_data_makes_room_although_the_process_keeps_its_size() {
-        check(&[(1_200, 1_700, Low), (1_100, 1_700, Tight), (600, 1_700, Ample)]);
-        check(&[(1_200, 1_700, Low), (600, 1_700, Ample), (1_200, 1_700, Low)]);
-        check(&[(1_200, 1_700, Low), (0, 200, Ample), (600, 1_700, Low)]);
+        check(false, &[(1_200, 1_700, Low), (1_100, 1_700, Tight), (600, 1_700, Ample)]);
+        check(false, &[(1_200, 1_700, Low), (600, 1_700, Ample), (1_200, 1_700, Low)]);
+        check(false, &[(1_200, 1_700, Low), (0, 200, Ample), (600, 1_700, Low)]);
     }
 
     #[test]
     fn a_node_far_above_its_limit_pauses_only_when_it_gets_data() {
-        check(&[(1_400, 1_900, Low), (1_410, 1_910, Low), (1_440, 1_950, Full)]);
+        check(true, &[(1_400, 1_900, Tight), (1_410, 1_910, Tight), (1_440, 1_950, Full)]);
     }
 
     #[test]
@@ -195,7 +198,7 @@ mod tests {
         let mut memory = Memory::default();
         assert_eq!(measure(&mut memory, 1_200, 0, 1_700, false), Low);
         assert_eq!(measure(&mut memory, 1_400, 0, 1_900, false), Low);
-        assert_eq!(measure(&mut memory, 1_400, 0, 1_900, true), Low, "the others delete first");
+        assert_eq!(measure(&mut memory, 1_400, 0, 1_900, true), Tight, "the others delete first");
     }
 
     #[test]
@@ -223,6 +226,6 @@ mod tests {
     fn a_full_cache_leaves_room() {
         let mut memory = Memory::default();
         assert_eq!(measure(&mut memory, 100, 1_200, 1_700, true), Ample);
-        assert_eq!(measure(&mut memory, 1_200, 100, 1_700, true), Tight);
+        assert_eq!(measure(&mut memory, 1_200, 100, 1_700, false), Tight);
     }
 }

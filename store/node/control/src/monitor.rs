@@ -198,12 +198,8 @@ impl Monitor {
     /// Records a measurement of this node's memory. Returns how far writes may take the process
     /// beyond its limit, in bytes.
     pub fn on_memory(&mut self, measurement: Measurement<'_>, metadata: &ClusterMetadata) -> u64 {
-        let rooms = self.disks.rooms();
-        // While its own room is ample, this node would count for the quorum.
-        let may_pause = rooms.memory.contains_key(&self.me)
-            && metadata
-                .configuration(DEFAULT_GROUP)
-                .is_some_and(|members| rooms.has_quorum_with_memory(&members));
+        let members = metadata.configuration(DEFAULT_GROUP).unwrap_or_default();
+        let may_pause = self.disks.rooms().have_more_memory(&members, self.me);
         self.disks.on_memory(measurement, may_pause)
     }
 

@@ -130,7 +130,7 @@ impl Rooms {
         bug!(FULL_REPLICA_IGNORED, full = None);
 
         match full {
-            Some(id) if !self.can_continue(replicas, has_leader, |_| true) => Growth::Refused(id),
+            Some(id) if !self.can_continue(replicas, has_leader) => Growth::Refused(id),
             _ => Growth::Admitted,
         }
     }
@@ -139,39 +139,24 @@ impl Rooms {
     /// `me`. That node checks its own memory for each request, which is more recent than its room.
     #[must_use]
     pub fn decide_memory(&self, me: NodeId, replicas: &Configuration, has_leader: bool) -> Growth {
-        let stops_growth = |id: NodeId, room: Room| {
-            // A replica goes on to its pause only if it is clearly smaller than the others. Once it
-            // pauses, it counts as down, and they can use all of their memory.
-            let is_suitable = |other| room >= Room::Full || !self.memory.contains_key(&other);
-            let is_full = room.is_full() && id != me && replicas.contains(id);
-            is_full && !self.can_continue(replicas, has_leader, is_suitable)
-        };
-        let mut full = self.memory.iter().find(|(id, room)| stops_growth(**id, **room));
+        // Once a replica pauses, it counts as down, and the others can use all of their memory.
+        let pauses = |room: Room| room >= Room::Full && self.can_continue(replicas, has_leader);
+        let mut full = self.memory.iter().find(|(id, room)| {
+            room.is_full() && **id != me && replicas.contains(**id) && !pauses(**room)
+        });
         bug!(FULL_MEMORY_IGNORED, full = None);
         full.map_or(Growth::Admitted, |(id, _)| Growth::Refused(*id))
     }
 
-    /// Whether a quorum of these members has ample room on disk and in memory.
+    /// Whether a quorum of these members, without `me`, has ample room on disk and in memory.
     #[must_use]
-    pub fn has_quorum_with_memory(&self, members: &Configuration) -> bool {
-        self.can_continue(members, true, |id| !self.memory.contains_key(&id))
+    pub fn have_more_memory(&self, members: &Configuration, me: NodeId) -> bool {
+        members.has_quorum(|id| id != me && self.can_stand_in(id) && !self.memory.contains_key(&id))
     }
 
-    /// Whether a shard can do without its full replicas, if only suitable ones stand in.
-    fn can_continue(
-        &self,
-        replicas: &Configuration,
-        has_leader: bool,
-        is_suitable: impl Fn(NodeId) -> bool,
-    ) -> bool {
-        let stands_in = |id| self.can_stand_in(id) && is_suitable(id);
-        if has_leader {
-            return replicas.has_quorum(stands_in);
-        }
-
-        let is_full = |id: &NodeId| self.of(*id).is_full() && !self.silent.contains(id);
-        let full = replicas.members().filter(is_full).count();
-        replicas.members().filter(|id| stands_in(*id)).count() >= full.max(1)
+    /// Whether a shard can do without its full replicas.
+    fn can_continue(&self, replicas: &Configuration, has_leader: bool) -> bool {
+        if has_leader { self.has_ample_quorum(replicas) } else { self.has_stand_ins(replicas) }
     }
 
     /// Whether a Raft group with these replicas continues without this one.
@@ -183,13 +168,15 @@ impl Rooms {
     /// Whether a Raft group with these replicas can do without its full ones.
     #[must_use]
     pub fn has_ample_quorum(&self, replicas: &Configuration) -> bool {
-        self.can_continue(replicas, true, |_| true)
+        replicas.has_quorum(|id| self.can_stand_in(id))
     }
 
     /// Whether a shard without a leader has a replica with ample room for each full one that
     /// responds, and at least one. It needs no majority, but must not give up most of its copies.
     pub(crate) fn has_stand_ins(&self, replicas: &Configuration) -> bool {
-        self.can_continue(replicas, false, |_| true)
+        let is_full = |id: &NodeId| self.of(*id).is_full() && !self.silent.contains(id);
+        let full = replicas.members().filter(is_full).count();
+        replicas.members().filter(|id| self.can_stand_in(*id)).count() >= full.max(1)
     }
 
     /// Whether this member can do the work of a full one.
@@ -232,7 +219,7 @@ mod tests {
 
     /// The nodes 1 to 3 vote, and 4 has no replica.
     #[test]
-    fn memory_stops_a_shard_unless_one_replica_is_clearly_smaller() {
+    fn memory_stops_a_shard_unless_its_full_replicas_pause() {
         let replicas = Configuration::of_voters([1, 2, 3].map(NodeId).into());
         let check = |memory: [Room; 4], at: u64, refused_by: Option<u64>, paused: &[u64]| {
             let mut rooms = Rooms::default();
@@ -247,8 +234,7 @@ mod tests {
         };
 
         check([Tight, Tight, Tight, Exhausted], 1, None, &[]);
-        check([Low, Ample, Ample, Ample], 4, None, &[]);
-        check([Low, Tight, Ample, Ample], 4, Some(1), &[]);
+        check([Low, Ample, Ample, Ample], 4, Some(1), &[]);
         check([Low, Tight, Low, Ample], 1, Some(3), &[]);
         check([Full, Tight, Tight, Ample], 4, None, &[1]);
         check([Full, Low, Tight, Ample], 4, Some(2), &[1]);
