@@ -82,7 +82,7 @@ impl fmt::Display for RequestFailure {
             RequestFailure::Loading => "the node is new and still copies the data of this keyspace",
             RequestFailure::Overloaded => "the node is overloaded: try again later",
             RequestFailure::DiskFailed => {
-                "the node's disk failed or is full, so it accepts no writes"
+                "the node is full, or its disk failed, so it accepts no writes"
             }
             RequestFailure::Corrupt => {
                 "the data of this replica differs from the leader's, so it does not serve requests"

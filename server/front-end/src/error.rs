@@ -163,7 +163,7 @@ fn failure_status(failure: RequestFailure, leader_changed: bool) -> CallError {
         }
         RequestFailure::Overloaded => return overloaded(),
         RequestFailure::DiskFailed => {
-            (Code::Unavailable, "this member's disk failed or is full, so it accepts no writes")
+            (Code::Unavailable, "this member is full, or its disk failed, so it accepts no writes")
         }
         // Other members can serve the request.
         RequestFailure::Corrupt => (

@@ -161,7 +161,7 @@ async fn a_full_disk_under_the_log_stops_writes_and_loses_nothing() {
     let Some(mut cluster) = start_with_small("log") else { return };
     let history = History::new();
     let error = write_until_it_fails(&cluster.client(&[0], FILL_TIMEOUT), &history).await;
-    assert!(error.contains("disk failed or is full"), "{error}");
+    assert!(error.contains("is full, or its disk failed"), "{error}");
     // Reads that need no quorum still work, and the problem is reported to the operator.
     let request = RangeRequest {
         key: format!("{RECORDED}000000").into(),
