@@ -383,6 +383,8 @@ const HUNTS: &[Hunt] = &[
     with_low_disks(bugs::FULL_REPLICA_TAKES_UPDATES, 100),
     with_low_disks(bugs::TOMBSTONES_STAY_IN_MEMORY, 200),
     with_low_disks(bugs::EXHAUSTED_REPLICA_CATCHES_UP, 400),
+    with_low_disks(bugs::FULL_MEMORY_IGNORED, 200),
+    with_low_disks(bugs::BUFFERS_COUNT_AS_DATA, 200),
     with_low_disks(bugs::FULL_LEADER_STAYS, 100),
     with_low_disks(bugs::SILENT_REPLICA_STANDS_IN, 200),
     with_changes(bugs::CATALOG_UNSYNCED, 400),

@@ -1,4 +1,4 @@
-//! Draws the runs in which disks have a capacity and fill up, and at most one node is down.
+//! Draws the runs in which disks or memory have a capacity and fill up, and at most one node is down.
 
 use super::choice::{Range, one, weighted, within};
 use super::{DrawOptions, links};
@@ -46,6 +46,9 @@ const FAULTY_MS: u64 = 14_500;
 const BULK_FAULTY_MS: u64 = 19_000;
 /// In 1 of this many runs, a node with a large disk is down.
 const DOWN_ONE_OF: u64 = 3;
+/// In 1 of this many runs with a bulk load of Redis data, the memory fills up instead of the disks.
+const MEMORY_ONE_OF: u64 = 3;
+const DISK_PER_MEMORY: u64 = 2;
 /// The seed of this module's random stream.
 const STREAM: u64 = 0x6c6f_7764_6973_6b00;
 
@@ -98,7 +101,22 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
     if let Some(redis) = scenario.redis.as_mut().filter(|_| may_stop) {
         redis.durability = Durability::Disk;
     }
+
+    let has_redis_load = scenario.settings.bulk_load.is_some_and(|to| to != Keyspace::Default);
+    if has_redis_load && rng.chance(1, MEMORY_ONE_OF) {
+        limit_memory_instead(&mut scenario);
+    }
     scenario
+}
+
+/// Gives the nodes with a small disk little memory instead, and all of them a large disk.
+fn limit_memory_instead(scenario: &mut Scenario) {
+    let settings = &mut scenario.settings;
+    settings.memory_kib = settings.disk_kib.iter().map(|kib| kib / DISK_PER_MEMORY).collect();
+    settings.disk_kib.fill(LARGE_KIB.1);
+
+    // A paused replica that is needed again takes what it has missed faster than it is measured.
+    scenario.faults.retain(|fault| fault.at_us < LATE_US.0);
 }
 
 fn take(rng: &mut Rng, kind: FaultKind) -> Fault {

@@ -99,6 +99,12 @@ impl Settings {
         for kib in &self.disk_kib {
             within("disk_kib", *kib, DiskSettings::RESERVE_KIB, MAX_DISK_KIB)?;
         }
+        if !self.memory_kib.is_empty() {
+            within("memory_kib", self.memory_kib.len() as u64, nodes, nodes)?;
+        }
+        for kib in &self.memory_kib {
+            within("memory_kib", *kib, 1, MAX_DISK_KIB)?;
+        }
         for id in &self.lost_nodes {
             within("lost_nodes", *id, 1, nodes)?;
         }

@@ -39,6 +39,7 @@ impl Default for Settings {
             lost_nodes: Vec::new(),
             size_factor: 0,
             disk_kib: Vec::new(),
+            memory_kib: Vec::new(),
             bulk_load: None,
         }
     }

@@ -113,6 +113,9 @@ fn without(scenario: &Scenario, gone: u64, inheritance: Reassignment) -> Scenari
     if !smaller.settings.disk_kib.is_empty() {
         smaller.settings.disk_kib.remove(position);
     }
+    if !smaller.settings.memory_kib.is_empty() {
+        smaller.settings.memory_kib.remove(position);
+    }
     if let Some(redis) = smaller.redis.as_mut().filter(|redis| !redis.skews_ms.is_empty()) {
         redis.skews_ms.remove(position);
     }

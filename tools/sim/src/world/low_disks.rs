@@ -53,6 +53,7 @@ fn is_checked(scenario: &Scenario) -> bool {
 struct Condition {
     /// As the node reports it.
     room: Room,
+    memory: Room,
     has_failed: bool,
 }
 
@@ -106,6 +107,7 @@ impl World {
             }
 
             bulk_load.poll(self, &mut next);
+            self.check_memory_fits()?;
             if ms == RECOVERED_MS {
                 self.check_recovered(&bulk_load)?;
             }
@@ -117,11 +119,11 @@ impl World {
     fn condition(&self, id: NodeId) -> Option<Condition> {
         let running = self.hosts.running(id)?;
         let room = running.monitor.disks().rooms().of(id);
-        Some(Condition { room, has_failed: running.has_failed() })
+        Some(Condition { room, memory: self.memory_room(id), has_failed: running.has_failed() })
     }
 
     pub(super) fn is_healthy(&self, id: NodeId) -> bool {
-        self.condition(id) == Some(Condition { room: Room::Ample, has_failed: false })
+        matches!(self.condition(id), Some(Condition { room: Room::Ample, has_failed: false, .. }))
     }
 
     pub(super) fn is_full(&self, id: NodeId) -> bool {
@@ -136,7 +138,7 @@ impl World {
     /// Whether its replicas must work where they are needed.
     pub(super) fn can_work(&self, id: NodeId) -> bool {
         self.condition(id)
-            .is_some_and(|Condition { room, has_failed }| room < Room::Exhausted && !has_failed)
+            .is_some_and(|Condition { room, has_failed, .. }| room < Room::Exhausted && !has_failed)
     }
 
     fn has_healthy_quorum(&self, replicas: &Configuration) -> bool {
@@ -255,8 +257,12 @@ impl World {
 
         for status in groups.chain(running.workers.replicas().map(ShardStatus::of_replica)) {
             let replicas = self.real_replicas(&status);
-            let full: Vec<NodeId> = replicas.members().filter(|id| self.is_full(*id)).collect();
             let has_leader = status.role.is_some();
+            self.check_memory_decision(rooms, &replicas, has_leader)?;
+
+            // No run fills both the disk and the memory.
+            let has_full_disk = |id: &NodeId| self.is_full(*id) && !self.memory_room(*id).is_full();
+            let full: Vec<NodeId> = replicas.members().filter(has_full_disk).collect();
             let can_spare = match has_leader {
                 true => self.has_healthy_quorum(&replicas),
                 false => self.has_stand_ins(replicas.members()),
@@ -281,7 +287,8 @@ impl World {
     /// Checks that deletes alone have made room, if equal nodes have stored the same bulk load.
     fn check_recovered(&self, bulk_load: &BulkLoad) -> Result<(), String> {
         let Scenario { settings, faults, .. } = &self.env.scenario;
-        let are_equal = settings.disk_kib.iter().all(|kib| *kib == settings.disk_kib[0]);
+        let is_uniform = |sizes: &[u64]| sizes.iter().all(|kib| *kib == sizes[0]);
+        let are_equal = is_uniform(&settings.disk_kib) && is_uniform(&settings.memory_kib);
         let Some(keyspace) = settings.bulk_load.filter(|_| are_equal && faults.is_empty()) else {
             return Ok(());
         };
@@ -293,10 +300,13 @@ impl World {
         if !bulk_load.is_deleted() {
             return Err("The nodes have filled up together, and accept no deletes.".to_owned());
         }
-        if let Some(id) = self.hosts.ids().into_iter().find(|id| !self.is_healthy(*id)) {
+        let lacks_room =
+            |id: &NodeId| !self.is_healthy(*id) || self.memory_room(*id) != Room::Ample;
+        if let Some(id) = self.hosts.ids().into_iter().find(lacks_room) {
             return Err(format!("The data is deleted, but node {id} still lacks room."));
         }
-        reach!("sim: equal nodes recovered by deletes");
+        reach!("sim: equal nodes recovered by deletes", if settings.memory_kib.is_empty());
+        reach!("sim: nodes with equal memory recovered by deletes", if !settings.memory_kib.is_empty());
         Ok(())
     }
 }

@@ -24,6 +24,7 @@ mod kv;
 mod liveness;
 mod low_disks;
 mod low_replicas;
+pub(crate) mod memory;
 mod nodes;
 mod operations;
 mod redis;

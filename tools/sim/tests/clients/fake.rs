@@ -127,6 +127,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         lost_nodes: Vec::new(),
         size_factor: 0,
         disk_kib: Vec::new(),
+        memory_kib: Vec::new(),
         bulk_load: None,
     };
     Scenario {

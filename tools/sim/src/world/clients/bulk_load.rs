@@ -1,13 +1,13 @@
 //! A client that fills one keyspace with large values, and then deletes them.
 //!
 //! As in production, the node that gets a write refuses it if its shard cannot grow, and a paused
-//! node serves nothing. So only the decisions of the nodes keep their disks from overflowing.
+//! node serves nothing. So only the decisions of the nodes keep their disks and memory from overflowing.
 
 use crate::client::RequestId;
 use crate::scenario::Keyspace;
 use crate::world::clients::probes::{call, request};
 use crate::world::clients::requests::PROBE_TIMEOUT;
-use crate::world::{MS, World};
+use crate::world::{MS, World, memory};
 use quorate_kv::{Command, DeleteRequest, KeyRange, PutRequest};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Group, Growth, ShardStatus};
@@ -123,7 +123,13 @@ fn growth_at(world: &World, node: NodeId, keyspace: Keyspace, key: &str) -> Opti
     let running = world.hosts.running(node).filter(|running| !running.has_failed())?;
     let with_leader = running.group(shard).map(Group::status);
     let status = with_leader.or_else(|| running.replica(shard).map(ShardStatus::of_replica))?;
-    let growth = running.monitor.disks().rooms().decide(&status.members, keyspace.has_leader());
+    let rooms = running.monitor.disks().rooms();
+    let growth = match rooms.decide(&status.members, keyspace.has_leader()) {
+        Growth::Admitted if keyspace != Keyspace::Default => {
+            memory::decide(rooms, &status.members, keyspace.has_leader())
+        }
+        by_disks => by_disks,
+    };
     (!running.group(DEFAULT_GROUP)?.is_paused()).then_some(growth)
 }
 

@@ -35,6 +35,7 @@ impl World {
         let connections = self.connections(id);
         self.maintain_disk(id);
         self.measure_disk(id);
+        self.measure_memory(id);
         let metadata = self.host(id).up().known.list().clone();
         self.step_monitor(id, |monitor, now, unix, out| {
             monitor.poll(now, unix, &metadata, &connections, out);
