@@ -77,7 +77,8 @@ quorate_types::named! {
         /// later.
         BrokenLink = "all clients are served again within 3 s after one link breaks",
         /// If the only fault is that a leader cannot send large messages, other nodes serve clients
-        /// again. If the only faults are slow disks, each shard gets at most two new leaders.
+        /// again. A node whose links drop large packets leads nothing after 2 s, and deposes no
+        /// other. If the only faults are slow disks, each shard gets at most two new leaders.
         Leaders = "a leader whose entries are lost goes, and slow disks cause no series of elections",
         /// If nodes only run out of room or are down, each shard decides by the room of its own
         /// replicas. While a majority of them is healthy, requests through healthy nodes succeed.

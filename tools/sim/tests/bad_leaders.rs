@@ -11,3 +11,11 @@ fn leaders_change_only_if_that_helps() {
         |seed| Some(format!("seed {seed}: {}", run(&draw(seed, &options), false).violation?));
     assert_eq!(seeds(40).filter_map(violation).collect::<Vec<_>>(), [""; 0]);
 }
+
+#[test]
+fn a_node_that_drops_large_packets_loses_its_shards_and_deposes_nobody() {
+    let options = DrawOptions { small_mtu: true, ..DrawOptions::with([]) };
+    let violation =
+        |seed| Some(format!("seed {seed}: {}", run(&draw(seed, &options), false).violation?));
+    assert_eq!(seeds(40).filter_map(violation).collect::<Vec<_>>(), [""; 0]);
+}

@@ -23,6 +23,7 @@ quorate_types::bugs! {
     // Links.
     ONE_WAY_LINK_TRUSTED, "one-way-link-trusted", "A node uses a link because it hears its peer, although the peer does not hear it.";
     LOST_REQUESTS_FORGOTTEN, "lost-requests-forgotten", "Requests that a broken link has lost are not repeated through the relay.";
+    PINGS_UNPADDED, "pings-unpadded", "Heartbeats still pass a link that drops large packets.";
     EARLY_MESSAGE_DROPPED, "early-message-dropped", "A node drops the messages for a shard that it has not opened yet.";
     DUPLICATE_AFTER_RESTART, "duplicate-after-restart", "A replica executes a forwarded write again if a duplicate arrives after its restart.";
     REPEATED_AFTER_RESTART, "repeated-after-restart", "A node accepts a repeated request that was sent to it before its restart.";

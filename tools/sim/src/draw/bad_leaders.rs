@@ -1,4 +1,5 @@
-//! Draws the runs in which a leader cannot send its entries, or in which the disks stay slow.
+//! Draws the runs in which a leader cannot send its entries, in which the links of a node drop
+//! large packets, or in which the disks stay slow.
 
 use super::choice::{Range, one, within};
 use super::{DrawOptions, links};
@@ -17,6 +18,21 @@ const SLOW_US: u64 = 20_000_000;
 const SYNC_US: Range = (650_000, 1_100_000);
 /// The seed of this module's random stream.
 const STREAM: u64 = 0x6261_646c_6561_6400;
+
+/// The node is the leader in half of these runs. Otherwise, it may have any role.
+pub fn small_mtu(seed: u64, options: &DrawOptions) -> Scenario {
+    let mut rng = Rng::new(Rng::new(seed ^ STREAM).next_u64());
+    let nodes = options.nodes.unwrap_or(within(&mut rng, NODES));
+    let at_us = within(&mut rng, BEGINS_AT_US);
+
+    let any = Target::Node(within(&mut rng, (1, nodes)));
+    let kind = FaultKind::SmallMtu {
+        target: one(&mut rng, &[Target::Leader, any]),
+        direction: one(&mut rng, &[Direction::In, Direction::Out, Direction::Both]),
+    };
+    let faults = vec![Fault { at_us, for_us: LOSS_US, kind }];
+    links::with_only(seed, &mut rng, options, nodes, faults, "large packets")
+}
 
 pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
     let mut rng = Rng::new(Rng::new(seed ^ STREAM).next_u64());

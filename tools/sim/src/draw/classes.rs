@@ -49,7 +49,9 @@ impl FaultClass {
                 FaultClass::Partition
             }
             FaultKind::Clog { .. } => FaultClass::Clog,
-            FaultKind::Degrade { .. } | FaultKind::LoseLarge { .. } => FaultClass::Degrade,
+            FaultKind::Degrade { .. }
+            | FaultKind::LoseLarge { .. }
+            | FaultKind::SmallMtu { .. } => FaultClass::Degrade,
             FaultKind::Crash { .. } | FaultKind::OldCopy { .. } => FaultClass::Crash,
             FaultKind::Pause { .. } => FaultClass::Pause,
             FaultKind::SlowDisk { .. } => FaultClass::SlowDisk,

@@ -124,6 +124,8 @@ pub struct DrawOptions {
     /// Whether a leader loses large messages, or the disks stay slow. No seed has such a run by
     /// itself.
     pub bad_leaders: bool,
+    /// Whether the links of one node drop large packets. No seed has such a run by itself.
+    pub small_mtu: bool,
     /// Whether many reads of shards are stale, also on nodes without a replica. No seed has that
     /// many by itself.
     pub stale_reads: bool,
@@ -160,6 +162,7 @@ impl Default for DrawOptions {
             broken_link: None,
             features: None,
             bad_leaders: false,
+            small_mtu: false,
             stale_reads: false,
             low_disks: false,
             faults: FaultClass::ALL.into(),
@@ -205,6 +208,9 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
 fn draw_plain(seed: u64, options: &DrawOptions) -> Scenario {
     if options.low_disks {
         return low_disks::draw(seed, options);
+    }
+    if options.small_mtu {
+        return bad_leaders::small_mtu(seed, options);
     }
     if options.bad_leaders {
         return bad_leaders::draw(seed, options);

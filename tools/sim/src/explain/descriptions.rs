@@ -23,6 +23,9 @@ pub fn describe_fault(kind: &FaultKind) -> String {
             describe_direction(*direction),
             whom(*target)
         ),
+        FaultKind::SmallMtu { target, direction } => {
+            format!("large packets {} {} are lost", describe_direction(*direction), whom(*target))
+        }
         FaultKind::Clog { links } => {
             format!("messages on {} are delayed, and arrive together afterwards", named(links))
         }

@@ -430,6 +430,7 @@ impl FaultKind {
             | FaultKind::Transfer { .. } => None,
             FaultKind::Isolate { target, .. }
             | FaultKind::LoseLarge { target, .. }
+            | FaultKind::SmallMtu { target, .. }
             | FaultKind::Crash { target, .. }
             | FaultKind::Pause { target }
             | FaultKind::SlowDisk { target, .. }

@@ -26,9 +26,12 @@ pub enum FaultKind {
     },
     /// All messages to or from one node are lost.
     Isolate { target: Target, direction: Direction },
-    /// The large messages to or from one node are lost, as on a link with a wrong MTU. Those for
-    /// elections and heartbeats have their own connection, and always pass.
+    /// The large messages to or from one node are lost. Those for elections and heartbeats have
+    /// their own connection, and always pass.
     LoseLarge { target: Target, direction: Direction, above_bytes: u64 },
+    /// The packets of more than 1,000 bytes to or from one node are lost. As in TCP, each one
+    /// blocks its connection. Only runs with detours have connections.
+    SmallMtu { target: Target, direction: Direction },
     /// Messages on these links are delayed until the fault ends, and then arrive together.
     Clog { links: Vec<Link> },
     /// The whole network gets worse.
@@ -174,6 +177,7 @@ impl FaultKind {
             FaultKind::Partition { .. } => "partition",
             FaultKind::Isolate { .. } => "isolate",
             FaultKind::LoseLarge { .. } => "lose-large",
+            FaultKind::SmallMtu { .. } => "small-mtu",
             FaultKind::Clog { .. } => "clog",
             FaultKind::Degrade { .. } => "degrade",
             FaultKind::Crash { .. } => "crash",

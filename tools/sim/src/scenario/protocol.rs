@@ -73,6 +73,7 @@ impl FaultKind {
             self,
             FaultKind::FailSync { .. }
                 | FaultKind::LoseLarge { .. }
+                | FaultKind::SmallMtu { .. }
                 | FaultKind::FullDisk { .. }
                 | FaultKind::LowDisk { .. }
                 | FaultKind::OldCopy { .. }

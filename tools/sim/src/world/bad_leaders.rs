@@ -3,13 +3,17 @@
 //!
 //! Each node gets a write and a read for every shard with a leader once per second, because a
 //! leader notices neither fault while it is idle.
+//!
+//! If the links of a node drop large packets, only the other nodes get these requests, and large
+//! writes. So that node learns nothing from its own entries.
 
 use crate::client::RequestId;
 use crate::scenario::{Direction, Fault, FaultKind, Scenario, Settings, Target};
 use crate::violation::Invariant;
-use crate::world::clients::requests::FIRST_LINK_PROBE;
+use crate::world::clients::requests::{FIRST_LINK_PROBE, PROBE_TIMEOUT};
 use crate::world::{MS, World};
 use quorate_consensus::raft::{Raft, Role};
+use quorate_kv::{Command, PutRequest};
 use quorate_node::Group;
 use quorate_types::{GroupId, NodeId, Term, Time};
 use std::collections::BTreeSet;
@@ -24,6 +28,10 @@ const LOSS_MS: u64 = 7_000;
 const SLOW_MS: u64 = 19_000;
 /// After the loss has lasted that long, each request succeeds within this time.
 const RESPONSE_MS: u64 = 500;
+/// A node whose links drop large packets leads nothing after this time.
+const DEPOSED_MS: u64 = 2_000;
+/// This does not fit into a packet of such a link.
+const LARGE_VALUE_BYTES: usize = 2_000;
 /// The backoff outlasts the slowest simulated sync after this many new leaders.
 const NEW_LEADERS_MAX: usize = 2;
 const SYNC_MAX_US: u64 = 1_100_000;
@@ -71,6 +79,9 @@ impl World {
 
         let checked = if loses_entries {
             begins_at(scenario, LOSS_MS + RESPONSE_MS).map(|at| self.check_leader_goes(at))
+        } else if let [Fault { kind: FaultKind::SmallMtu { target, .. }, .. }] = scenario.faults[..]
+        {
+            begins_at(scenario, LOSS_MS + RESPONSE_MS).map(|at| self.check_small_mtu(at, target))
         } else if scenario.faults.iter().all(is_slow) {
             begins_at(scenario, SLOW_MS).map(|at| self.check_calm(at))
         } else {
@@ -95,11 +106,70 @@ impl World {
         }
 
         let others = self.hosts.ids().into_iter().filter(|id| *id != bad);
-        let sent: Vec<_> = others.map(|id| (id, self.probe(id, &[], &mut next))).collect();
+        let sent = others.map(|id| (id, self.probe(id, &[], &mut next))).collect();
+        self.check_served(begins_at, bad, sent)
+    }
+
+    fn check_small_mtu(&mut self, begins_at: Time, target: Target) -> Result<(), String> {
+        self.run_until(begins_at);
+        let bad = if let Target::Node(id) = target { Some(NodeId(id)) } else { self.leader() };
+        let Some(bad) = bad else { return Ok(()) };
+        let good: Vec<Leadership> =
+            self.leaders().map(leadership).filter(|(.., id)| *id != bad).collect();
+
+        let mut next = FIRST_LINK_PROBE;
+        for elapsed_ms in (0..LOSS_MS / LOOK_MS).map(|looks| looks * LOOK_MS) {
+            if elapsed_ms.is_multiple_of(PROBE_MS) {
+                let _ = self.probe_others(bad, &mut next);
+            }
+
+            let all: Vec<Leadership> = self.leaders().map(leadership).collect();
+            if let Some((group, ..)) = all.iter().find(|(.., id)| *id == bad)
+                && elapsed_ms >= DEPOSED_MS
+            {
+                return Err(format!("Node {bad} drops large packets, but leads shard {group}."));
+            }
+            if let Some((group, _, id)) = good.iter().find(|led| !all.contains(led)) {
+                return Err(format!(
+                    "Node {bad} drops large packets, and {id} loses shard {group}."
+                ));
+            }
+            self.run_until(Time(begins_at.0 + (elapsed_ms + LOOK_MS) * MS));
+        }
+
+        let sent = self.probe_others(bad, &mut next);
+        self.check_served(begins_at, bad, sent)
+    }
+
+    /// Sends a large write and the usual requests to each node except `bad`.
+    fn probe_others(&mut self, bad: NodeId, next: &mut RequestId) -> Vec<(NodeId, Vec<RequestId>)> {
+        let others = self.hosts.ids().into_iter().filter(|id| *id != bad);
+        let probe = |id| {
+            let first = *next;
+            let value = vec![b' '; LARGE_VALUE_BYTES].into();
+            let put = PutRequest { key: "probe/large".into(), value, ..PutRequest::default() };
+            self.kv(id).write(first, Command::Put(put).into(), PROBE_TIMEOUT);
+            *next += 1;
+
+            let _ = self.probe(id, &[], next);
+            (id, (first..*next).collect())
+        };
+        others.map(probe).collect()
+    }
+
+    /// Checks that the requests succeed that were `sent` after the loss had lasted for a while.
+    fn check_served(
+        &mut self,
+        begins_at: Time,
+        bad: NodeId,
+        sent: Vec<(NodeId, Vec<RequestId>)>,
+    ) -> Result<(), String> {
         self.run_until(Time(begins_at.0 + (LOSS_MS + RESPONSE_MS) * MS));
         for (id, requests) in sent {
             if let Some(kind) = self.requests.open_among(&requests) {
-                return Err(format!("Node {bad} cannot send entries, and a {kind} at {id} waits."));
+                return Err(format!(
+                    "Node {bad} loses large messages, and a {kind} at {id} waits."
+                ));
             }
             if let Some(response) = self.requests.failed_among(&requests) {
                 return Err(format!("A request at node {id} fails: {response}."));

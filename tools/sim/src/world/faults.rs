@@ -32,6 +32,14 @@ struct Active {
     links: Vec<Link>,
 }
 
+impl Active {
+    /// Whether a fault of one node in this direction affects what `from` sends to `to`.
+    fn affects(&self, direction: Direction, from: NodeId, to: NodeId) -> bool {
+        self.target == Some(from) && direction != Direction::In
+            || self.target == Some(to) && direction != Direction::Out
+    }
+}
+
 impl World {
     pub(super) fn begin_fault(&mut self, fault: usize) {
         match self.env.scenario.faults[fault].kind.target() {
@@ -165,6 +173,7 @@ impl World {
 
             FaultKind::Isolate { .. }
             | FaultKind::LoseLarge { .. }
+            | FaultKind::SmallMtu { .. }
             | FaultKind::Partition { .. }
             | FaultKind::Clog { .. }
             | FaultKind::Degrade { .. }
@@ -221,9 +230,16 @@ impl World {
             else {
                 return false;
             };
-            let is_affected = active.target == Some(from) && direction != Direction::In
-                || active.target == Some(to) && direction != Direction::Out;
-            is_affected && len_bytes > above_bytes
+            active.affects(direction, from, to) && len_bytes > above_bytes
+        };
+        self.healed_at.is_none() && self.faults.active.iter().any(loses)
+    }
+
+    /// Whether a fault loses the large packets of this link.
+    pub(super) fn has_small_mtu(&self, from: NodeId, to: NodeId) -> bool {
+        let loses = |(fault, active): (&usize, &Active)| {
+            let kind = &self.env.scenario.faults[*fault].kind;
+            matches!(kind, FaultKind::SmallMtu { direction, .. } if active.affects(*direction, from, to))
         };
         self.healed_at.is_none() && self.faults.active.iter().any(loses)
     }

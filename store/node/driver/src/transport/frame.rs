@@ -70,12 +70,13 @@ pub fn encode(group: GroupId, message: &PeerMessage, sent: Sent) -> Vec<u8> {
 }
 
 /// Appends a frame with the bootstrap id of the sender's cluster, which the sender did not know
-/// when it introduced itself.
-pub fn append_ping(bootstrap_id: u64, next_batch: u64, out: &mut Vec<u8>) {
+/// when it introduced itself. It ends with this many zeros.
+pub fn append_ping(bootstrap_id: u64, next_batch: u64, padding_bytes: usize, out: &mut Vec<u8>) {
     let encode = |out: &mut Vec<u8>| {
         out.push(NO_GROUP);
         out.extend_from_slice(&bootstrap_id.to_le_bytes());
         out.extend_from_slice(&next_batch.to_le_bytes());
+        out.resize(out.len() + padding_bytes, 0);
     };
     append_body(encode, out);
 }
@@ -83,8 +84,9 @@ pub fn append_ping(bootstrap_id: u64, next_batch: u64, out: &mut Vec<u8>) {
 /// The bootstrap id and the next batch of the sender's log, in a frame of [`append_ping`]; `None`
 /// for any other frame.
 pub fn ping(body: &[u8]) -> Option<(u64, u64)> {
-    let (bootstrap_id, next_batch) = body.strip_prefix(&[NO_GROUP])?.split_first_chunk()?;
-    Some((u64::from_le_bytes(*bootstrap_id), u64::from_le_bytes(next_batch.try_into().ok()?)))
+    let (bootstrap_id, rest) = body.strip_prefix(&[NO_GROUP])?.split_first_chunk()?;
+    let (next_batch, _padding) = rest.split_first_chunk()?;
+    Some((u64::from_le_bytes(*bootstrap_id), u64::from_le_bytes(*next_batch)))
 }
 
 /// Appends the frame with the body that `encode` writes, unless it is too large.
@@ -187,7 +189,7 @@ mod tests {
     #[test]
     fn a_bootstrap_id_is_distinguished_from_messages() {
         let mut buffer = Vec::new();
-        append_ping(300, 7, &mut buffer);
+        append_ping(300, 7, 1_500, &mut buffer);
         let body = take(&mut BytesMut::from(&buffer[..])).expect("whole").expect("a frame");
         assert_eq!(ping(&body), Some((300, 7)));
         buffer.clear();

@@ -392,7 +392,6 @@ where
 {
     let introduction = AdvertisedAddresses::new(hello.peer_address.clone(), &hello.client_urls);
     accepted.peer_directory.introduce(hello.from, introduction);
-    accepted.default_keyspace.node.shared.monitor.with(|monitor| monitor.on_visit(hello.from));
 
     let mut buffer = BytesMut::with_capacity(READ_LEN_BYTES);
     let mut poll = tokio::time::interval(POLL_INTERVAL);
@@ -401,6 +400,7 @@ where
     let traffic = accepted.traffic.with(hello.from);
     let clock = accepted.default_keyspace.node.clock;
     let run = OpenRun::new(clock.now(), &accepted.peer_directory.runs, &hello);
+    let mut has_pinged = false;
 
     loop {
         buffer.reserve(READ_LEN_BYTES / 4);
@@ -444,6 +444,12 @@ where
                 run.on_heard(clock.now(), next_batch)?;
                 hello.bootstrap_id = bootstrap_id;
                 access = admit(&accepted.peer_directory, &hello).map_err(HandshakeError::from)?;
+
+                // A handshake also passes a link that drops large packets. The first ping does not.
+                if !std::mem::replace(&mut has_pinged, true) {
+                    let monitor = &accepted.default_keyspace.node.shared.monitor;
+                    monitor.with(|monitor| monitor.on_visit(hello.from));
+                }
                 continue;
             }
 

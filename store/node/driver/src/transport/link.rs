@@ -28,6 +28,11 @@ impl Link {
         }
     }
 
+    /// The most data that one packet carries, if the system reports it.
+    pub(super) fn segment_len_bytes(&self) -> Option<usize> {
+        socket2::SockRef::from(self.socket()).tcp_mss().ok()?.try_into().ok()
+    }
+
     /// Accepts a part of `bytes` now. Fails with [`io::ErrorKind::WouldBlock`] if it cannot accept
     /// any.
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {

@@ -13,9 +13,10 @@
 //! └────────────────────┴───────────────────────┴─────────────────────────────────┘
 //! ```
 //!
-//! If the dialer did not know the bootstrap id of its cluster during the handshake, it sends the id
-//! later, in place of a message. It repeats this frame every second, with the progress of its log,
-//! so that no connection is idle (`socket`).
+//! The first frame is a ping in place of a message. It has the bootstrap id of the cluster, which
+//! the dialer may not have known during the handshake. The dialer repeats it every second, with the
+//! progress of its log, so that no connection is idle (`socket`). Its
+//! [padding](quorate_node::links::Padding) blocks a connection whose link drops large packets.
 //!
 //! Members prove their membership with certificates, a shared secret, or both (`security`). With
 //! certificates, TLS covers the whole connection. The handshake still identifies the nodes.

@@ -21,6 +21,7 @@ use crate::observe::peer_clock::Sent;
 use crate::runtime::peer_directory::PeerDirectory;
 use quorate_membership::KnownMembers;
 use quorate_node::PeerMessage;
+use quorate_node::links::{PING_INTERVAL, Padding};
 use quorate_types::{GroupId, Lock};
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -37,10 +38,6 @@ use tokio::time::Instant;
 const MAX_QUEUED_LEN_BYTES: usize = 96 << 20;
 /// Published messages are dropped earlier, so that replication does not wait behind them.
 const MAX_QUEUED_FOR_PUBSUB_LEN_BYTES: usize = 16 << 20;
-/// A connection sends something at least this often. Only then does the system notice that the link
-/// is dead, and the first message after a repair is not lost on a connection that the peer has
-/// closed.
-const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// A process is a copy if a peer hears from another one for this long. The earlier run of a member
 /// is silent sooner.
 const SECOND_PROCESS_TIMEOUT: Duration = quorate_recovery::SILENCE.saturating_mul(3);
@@ -75,9 +72,16 @@ struct Queue {
     /// Whether the task of the connection is writing. Then a flush must not write, because it could
     /// mix up the frames.
     task_writes: bool,
+    padding: Padding,
 }
 
 impl Queue {
+    /// Only with pings does the system notice that an idle link is dead. Otherwise, the first
+    /// message after a repair would be lost on a connection that the peer has closed.
+    fn append_ping(&mut self, bootstrap_id: u64, next_batch: u64) {
+        frame::append_ping(bootstrap_id, next_batch, self.padding.on_ping(), &mut self.frames);
+    }
+
     /// Takes the next data for the connection's task. `None` if the data is in `chunk`, which was
     /// empty.
     fn take(&mut self, chunk: &mut Vec<u8>) -> Option<PendingFrames> {
@@ -172,7 +176,7 @@ impl Outgoing {
     pub fn send_bootstrap_id(&self, bootstrap_id: u64) {
         let mut queue = self.sender.0.queue.hold();
         if queue.connection.is_some() {
-            frame::append_ping(bootstrap_id, 0, &mut queue.frames);
+            queue.append_ping(bootstrap_id, 0);
         }
     }
 
@@ -258,10 +262,13 @@ impl PeerSender {
 
 impl Shared {
     fn flush(&self, queue: &mut Queue) {
-        if queue.frames.is_empty() || queue.task_writes {
+        if queue.frames.is_empty() {
             return;
         }
-        let Some(connection) = &queue.connection else { return };
+        queue.padding.on_message();
+        let Some(connection) = queue.connection.as_ref().filter(|_| !queue.task_writes) else {
+            return;
+        };
 
         let mut written = 0;
         while written < queue.frames.len() {
@@ -330,12 +337,14 @@ async fn keep_connected(
                 second_since = None;
 
                 let link = Arc::new(link);
-                let mut queue = Queue { connection: Some(link.clone()), ..Queue::default() };
-                // This node has learned the id during the handshake.
-                if hello.bootstrap_id != peer_directory.bootstrap_id() {
-                    frame::append_ping(peer_directory.bootstrap_id(), 0, &mut queue.frames);
-                }
+                let connection = Some(link.clone());
+                let padding = Padding::new(link.segment_len_bytes());
+                let mut queue = Queue { connection, padding, ..Queue::default() };
+                // The padding comes before any message. And this node may have learned the id
+                // during the handshake.
+                queue.append_ping(peer_directory.bootstrap_id(), 0);
                 *shared.queue.hold() = queue;
+                shared.wake.notify_one();
 
                 let error = write_queued(&shared, &link, &peer_directory).await;
                 *shared.queue.hold() = Queue::default();
@@ -432,7 +441,7 @@ async fn write_queued(
             _ = ping.tick() => {
                 let bootstrap_id = peer_directory.bootstrap_id();
                 let next_batch = peer_directory.next_batch.load(Ordering::Relaxed);
-                frame::append_ping(bootstrap_id, next_batch, &mut shared.queue.hold().frames);
+                shared.queue.hold().append_ping(bootstrap_id, next_batch);
             }
         }
 
@@ -552,6 +561,15 @@ mod tests {
             drop(outgoing);
         };
         LocalSet::new().run_until(run).await;
+    }
+
+    #[tokio::test]
+    async fn a_connection_begins_with_a_large_packet() {
+        check(async |listener| {
+            let mut stream = accept(&listener, Duration::ZERO).await;
+            assert!(stream.read_u32_le().await.unwrap() > 1_000, "the length of the first frame");
+        })
+        .await;
     }
 
     #[tokio::test]

@@ -8,7 +8,8 @@
 //! finds out which links work, and chooses a *relay* for each broken one: a member that reaches
 //! both ends. [`Detours`] puts messages into an [`Envelope`] for this relay, and repeats the
 //! requests and responses that the link has lost. The protocols above see only delayed, reordered
-//! and duplicated messages, which they must handle anyway.
+//! and duplicated messages, which they must handle anyway. [`Padding`] makes a link that drops only
+//! large packets a broken one.
 //!
 //! **Invariant:** a message passes at most one relay, so there are no loops.
 //!
@@ -17,9 +18,11 @@
 
 mod detours;
 mod monitor;
+mod padding;
 
 pub use crate::messages::envelope::{Envelope, Handling};
 pub use crate::messages::link_report::Report;
 pub use crate::proximity::Distances;
 pub use detours::Detours;
 pub use monitor::{Connection, LinkMonitor, LinkStatus, Route};
+pub use padding::{PING_INTERVAL, Padding};

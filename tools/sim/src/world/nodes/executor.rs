@@ -439,6 +439,9 @@ impl World {
         {
             return self.lose(to, number, "too large");
         }
+        if !self.passes_connection(from, to, message.priority(), bytes.len()) {
+            return self.lose(to, number, "blocked by a large packet");
+        }
         match self.network.fate(link) {
             Fate::Lost(why) => self.lose(to, number, why),
             Fate::Arrives(delays) => {

@@ -2,18 +2,57 @@
 
 use crate::world::{Local, World, coverage_points};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::links::{Connection, Detours, Envelope, Handling};
-use quorate_node::{Input, PeerMessage};
+use quorate_node::links::{Connection, Detours, Envelope, Handling, PING_INTERVAL, Padding};
+use quorate_node::{Input, PeerMessage, Priority};
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId, NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// What a link with a small MTU still carries.
+const SMALL_MTU_BYTES: usize = 1_000;
+/// The system closes a blocked connection after this time, and the node opens a new one.
+const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// One of the two TCP connections to a peer. Its pings have no receiver: only their size counts.
+#[derive(Default)]
+struct Stream {
+    padding: Padding,
+    ping_at: Time,
+    /// When it has lost a packet. Nothing after that one arrives.
+    blocked_at: Option<Time>,
+}
+
+impl Stream {
+    /// Returns whether the data arrives.
+    fn write(&mut self, now: Time, len_bytes: usize, has_small_mtu: bool) -> bool {
+        if !has_small_mtu {
+            self.blocked_at = None;
+        } else if len_bytes > SMALL_MTU_BYTES {
+            self.blocked_at.get_or_insert(now);
+        }
+        self.blocked_at.is_none()
+    }
+
+    fn ping_if_due(&mut self, now: Time, has_small_mtu: bool) {
+        if self.blocked_at.is_some_and(|at| now.since(at) >= UNACKNOWLEDGED_TIMEOUT) {
+            *self = Stream::default();
+        }
+        if now >= self.ping_at {
+            self.ping_at = now + PING_INTERVAL;
+            let len_bytes = self.padding.on_ping();
+            self.write(now, len_bytes, has_small_mtu);
+        }
+    }
+}
 
 /// The links of a running node.
 pub struct Links {
     detours: Detours,
     /// The processes of peers to which it has opened a connection.
     connected: BTreeMap<NodeId, u64>,
+    /// The urgent and the bulk connection to each peer.
+    streams: BTreeMap<NodeId, [Stream; 2]>,
     /// In simulated time.
     pub started_at: Time,
 }
@@ -21,7 +60,8 @@ pub struct Links {
 impl Links {
     #[must_use]
     pub fn new(me: NodeId, started_at: Time) -> Links {
-        Links { detours: Detours::new(me), connected: BTreeMap::new(), started_at }
+        let detours = Detours::new(me);
+        Links { detours, connected: BTreeMap::new(), streams: BTreeMap::new(), started_at }
     }
 }
 
@@ -57,6 +97,39 @@ impl World {
         {
             self.send_directly(id, next, DEFAULT_GROUP, &envelope);
         }
+    }
+
+    /// Sends the pings of `id` that are due.
+    pub(crate) fn ping_peers(&mut self, id: NodeId) {
+        if !self.env.scenario.settings.detours {
+            return;
+        }
+
+        let now = self.env.now();
+        for to in self.hosts.ids() {
+            let has_small_mtu = self.has_small_mtu(id, to);
+            for stream in self.links(id).streams.get_mut(&to).into_iter().flatten() {
+                stream.ping_if_due(now, has_small_mtu);
+            }
+        }
+    }
+
+    /// Writes a message to its connection. Returns false if a lost packet blocks that.
+    pub(crate) fn passes_connection(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        priority: Priority,
+        len_bytes: usize,
+    ) -> bool {
+        let now = self.env.now();
+        let has_small_mtu = self.has_small_mtu(from, to);
+        let Some(links) = &mut self.host(from).up().links else { return true };
+
+        let stream = &mut links.streams.entry(to).or_default()[priority as usize];
+        stream.ping_if_due(now, has_small_mtu);
+        stream.padding.on_message();
+        stream.write(now, len_bytes, has_small_mtu)
     }
 
     /// Whether `from` has a connection to `to`. Opening one needs both directions, and it ends with

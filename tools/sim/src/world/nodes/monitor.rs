@@ -41,6 +41,7 @@ impl World {
             monitor.poll(now, unix, &metadata, &connections, out);
         });
         self.follow_routes(id);
+        self.ping_peers(id);
     }
 
     /// Does what the threads of the driver do on a disk with a capacity.
