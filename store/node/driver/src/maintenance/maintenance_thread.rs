@@ -251,7 +251,9 @@ fn persist(groups: &mut BTreeMap<GroupId, Maintained>, shared: &NodeShared) -> R
 /// Makes the tables of one group durable. Their state has `index` or a later one.
 fn persist_one(maintained: &Maintained, index: LogIndex, shared: &NodeShared) -> Result<(), ()> {
     let group = maintained.shard.group.id;
-    let persisted = maintained.shard.group.persist_handle().persist();
+    let tables = maintained.shard.group.persist_handle();
+    let written_bytes = shared.log_written_bytes.load(Ordering::Relaxed);
+    let persisted = shared.table_sync.run(written_bytes, || tables.persist());
     let input = match &persisted {
         Ok(()) => Input::Durable { group, index },
         Err(error) => {

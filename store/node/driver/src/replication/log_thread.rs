@@ -388,8 +388,12 @@ struct Reporter<'a> {
 
 impl BatchObserver for Reporter<'_> {
     fn on_sync_begun(&mut self) {
-        self.sync_begun_at = Some(Instant::now());
+        let now = Instant::now();
+        self.sync_begun_at = Some(now);
         self.shared.meters.pressure.sync_begins();
+
+        // This counts as a part of the sync, so that health reports the disk as slow.
+        self.shared.table_sync.wait(now, self.shared.log_written_bytes.load(Ordering::Relaxed));
     }
 
     fn on_synced(&mut self, groups: BTreeMap<GroupId, Durable>) {

@@ -8,6 +8,7 @@
 //! | `handle`, `registry`, `shard_handle`, `by_shard`, `shared`, `shard_status` | what all threads see of the node and its shards |
 //! | `peer_directory`, `membership`, `bootstrapping` | what all threads know of the members |
 //! | `pubsub`, `deliveries`, `notifications_file` | publish/subscribe |
+//! | `table_sync` | lets the log wait for tables that hang |
 //! | `threads` | starts threads, and fails the node if one panics |
 //!
 //! **Threads.** The pool has an `apply` thread for each busy state machine or offloaded shard, and
@@ -47,6 +48,7 @@ pub(crate) mod shard_handle;
 pub(crate) mod shard_status;
 pub(crate) mod shared;
 pub(crate) mod sync;
+pub(crate) mod table_sync;
 #[cfg(test)]
 mod tests;
 pub(crate) mod threads;

@@ -12,6 +12,7 @@ use crate::observe::peer_monitor::PeerMonitor;
 use crate::observe::recovery_report::PreparedTransaction;
 use crate::runtime::pubsub::PubSub;
 use crate::runtime::script_memory::ScriptMemory;
+use crate::runtime::table_sync::TableSync;
 use crate::runtime::waiters::Waiters;
 use arc_swap::ArcSwap;
 use quorate_kv::watch::{StreamId, WatchMessage};
@@ -358,6 +359,7 @@ pub struct NodeShared {
     /// Its value when the tables were last made durable. Later entries are in memory.
     pub log_persisted_bytes: AtomicU64,
     pub log_disk_bytes: AtomicU64,
+    pub table_sync: TableSync,
     pub integrity: Integrity,
     /// Whether the last run has ended without a clean shutdown.
     pub has_crashed: AtomicBool,
@@ -432,6 +434,7 @@ impl NodeShared {
             log_written_bytes: AtomicU64::new(0),
             log_persisted_bytes: AtomicU64::new(0),
             log_disk_bytes: AtomicU64::new(0),
+            table_sync: TableSync::default(),
             integrity: Integrity::default(),
             has_crashed: AtomicBool::new(false),
             log_syncs: AtomicU64::new(0),
