@@ -13,10 +13,12 @@ use crate::workers::elections::Elections;
 use crate::workers::heartbeats::{self, Heartbeats};
 use crate::workers::rounds::{Rounds, Share, Work};
 use quorate_consensus::raft::{Body, Message};
+use quorate_leaderless as leaderless;
 use quorate_membership::GroupNeeds;
 use quorate_types::{GroupId, NodeId, RequestFailure, Time, bug, reach};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::discriminant;
+use std::time::Duration;
 
 /// Replicates the shards that belong to one [`WorkerId`]. Call [`ShardWorker::flush`] after each
 /// batch of inputs.
@@ -33,8 +35,16 @@ pub struct ShardWorker {
     offloads: bool,
     /// Those inputs with their times, by shard. No queue is empty.
     waiting: BTreeMap<GroupId, Inputs>,
-    /// The shards that are offloaded, with the members that each one needs.
-    offloaded: BTreeMap<GroupId, Vec<NodeId>>,
+    /// The shards that are offloaded.
+    offloaded: BTreeMap<GroupId, Absence>,
+}
+
+/// What a worker knows about a shard while another thread has it.
+struct Absence {
+    /// The members that it needs.
+    members: Vec<NodeId>,
+    /// The data of the requests and messages that have arrived meanwhile.
+    waiting_bytes: usize,
 }
 
 /// What the shards of a worker have in common.
@@ -69,6 +79,28 @@ type Inputs = VecDeque<(Time, Input)>;
 
 /// If more inputs wait for a shard, requests are refused, and messages are lost.
 const WAITING_MAX: usize = 16_384;
+/// The same happens if this much data waits for a shard that is blocked, as by tables that hang.
+const WAITING_MAX_BYTES: usize = 16 << 20;
+/// A shard is blocked if its thread has not returned it for this long. A burst is served sooner.
+const BLOCKED_AFTER: Duration = Duration::from_secs(2);
+
+/// The size of the requests, updates or rows in an input for a replica.
+fn data_len_bytes(input: &Input) -> usize {
+    match input {
+        Input::Redis { requests, .. } => {
+            requests.iter().map(|request| request.body.len_bytes()).sum()
+        }
+        Input::Peer { message: PeerMessage::Leaderless(message), .. } => match &message.body {
+            leaderless::Body::Updates { updates, .. } => {
+                updates.iter().map(|update| update.body.len()).sum()
+            }
+            leaderless::Body::Rows(rows) => rows.data.len(),
+            _ => 0,
+        },
+        Input::Peer { message, .. } => message.data_len_bytes(),
+        _ => 0,
+    }
+}
 
 /// A shard with its inputs, for another thread. It gets the same inputs in the same order as
 /// on the thread of its worker.
@@ -507,10 +539,16 @@ impl ShardWorker {
             return;
         }
 
-        // Other inputs, such as the completion of a write, must not be lost.
         let inputs = self.waiting.entry(group).or_default();
-        let is_dropped = inputs.len() >= WAITING_MAX
-            && (matches!(input, Input::Peer { .. }) || refuse(&input, out));
+        let mut is_full = inputs.len() >= WAITING_MAX;
+        if let Some(Absence { waiting_bytes, .. }) = self.offloaded.get_mut(&group) {
+            let is_blocked = inputs.front().is_some_and(|(at, _)| now.since(*at) >= BLOCKED_AFTER);
+            is_full |= is_blocked && *waiting_bytes >= WAITING_MAX_BYTES;
+            *waiting_bytes = waiting_bytes.saturating_add(data_len_bytes(&input));
+        }
+
+        // Other inputs, such as the completion of a write, must not be lost.
+        let is_dropped = is_full && (matches!(input, Input::Peer { .. }) || refuse(&input, out));
         if !is_dropped {
             inputs.push_back((now, input));
         }
@@ -533,7 +571,7 @@ impl ShardWorker {
             let inputs = self.waiting.remove(&group).expect("inputs wait for a ready shard");
             let hosted = self.shards.remove(&group).expect("a ready shard is here");
             let members = hosted.shard.replica().into_iter().flat_map(moving_members).collect();
-            self.offloaded.insert(group, members);
+            self.offloaded.insert(group, Absence { members, waiting_bytes: 0 });
             shards.push(OffloadedShard { hosted, inputs, effects: Vec::new() });
         }
         shards
@@ -597,7 +635,7 @@ impl ShardWorker {
         }
         if let Some(members) = &mut needs.members {
             members.extend(self.replicas().flat_map(moving_members));
-            members.extend(self.offloaded.values().flatten());
+            members.extend(self.offloaded.values().flat_map(|absence| &absence.members));
         }
         needs
     }

@@ -1092,6 +1092,34 @@ fn an_invalid_update_is_not_merged() {
 }
 
 #[test]
+fn little_data_waits_for_a_shard_that_is_blocked() {
+    let mut cluster = Cluster::new();
+    cluster.run(1_000);
+    let start = cluster.now;
+    let replica = cluster.members.remove(&NodeId(1)).expect("a member").replica;
+    let mut node = ShardWorker::default();
+    node.add(start, Shard::Leaderless(Box::new(replica)), &mut Vec::new());
+    node.begin_offloading();
+
+    let large = command(&format!("SET k {}", "v".repeat(1 << 20)));
+    let is_refused = |node: &mut ShardWorker, after_s| {
+        let now = start + std::time::Duration::from_secs(after_s);
+        let write = ShardRequest::Commands(vec![large.clone()]);
+        let mut effects = Vec::new();
+        node.step(now, request_input(now, 1, write, Quorum::default()), &mut effects);
+        effects == [Effect::Fail { sequence: 1, failure: RequestFailure::Overloaded }]
+    };
+
+    assert!(!is_refused(&mut node, 0));
+    let blocked = node.offload().pop().expect("an input waits");
+    assert!(!(0..20).any(|_| is_refused(&mut node, 0)), "a burst waits");
+    assert!(is_refused(&mut node, 2));
+
+    node.take_back(blocked, &mut Vec::new());
+    assert!(!is_refused(&mut node, 2));
+}
+
+#[test]
 fn an_offloaded_shard_gets_its_inputs_in_their_order() {
     let mut cluster = Cluster::new();
     cluster.run(1_000);
