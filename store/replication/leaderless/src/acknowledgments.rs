@@ -351,7 +351,7 @@ impl Leaderless {
     /// Whether the log keeps up with what is written.
     #[must_use]
     pub fn has_capacity(&self) -> bool {
-        self.log.journal.has_capacity(self.config.max_unsynced_bytes)
+        self.log.journal.has_capacity(self.now, self.config.max_unsynced_bytes)
     }
 
     /// Reports updates of this replica that have enough copies now.

@@ -331,7 +331,8 @@ impl Leaderless {
     /// Writes the records of this step to the log, delivers updates to the state, and acknowledges
     /// them to their writers.
     pub(crate) fn flush(&mut self, out: &mut Vec<Effect>) {
-        let Some((position, records)) = self.log.journal.flush(&self.log.version, self.unix_ms)
+        let Some((position, records)) =
+            self.log.journal.flush(self.now, &self.log.version, self.unix_ms)
         else {
             return;
         };

@@ -7,14 +7,21 @@
 //! **Invariant:** a crash cannot take away anything in `durable`.
 
 use crate::message::Record;
-use quorate_types::{LogIndex, VersionVector};
+use quorate_types::{LogIndex, Time, VersionVector};
 use std::collections::VecDeque;
+use std::time::Duration;
 
 /// The maximum number of writes that are not durable. Each one keeps versions, acknowledgments and
 /// a job of the log, which need several times the memory of a small update.
 const IN_FLIGHT_MAX: usize = 16_384;
+/// A log hangs if its oldest write has waited this long. The client of that write has given up.
+const HUNG_AFTER: Duration = Duration::from_secs(5);
+/// It then takes only this much. The usual limit is for a burst, and all shards of a node share the
+/// log, so they would all reach it together.
+const HUNG_MAX_BYTES: usize = 1 << 20;
 
 struct Write {
+    at: Time,
     last: LogIndex,
     len_bytes: usize,
     version: VersionVector,
@@ -72,8 +79,10 @@ impl Journal {
     }
 
     /// Whether the writes that are not known to be durable are few, and have less than `max_bytes`
-    /// of updates.
-    pub(crate) fn has_capacity(&self, max_bytes: usize) -> bool {
+    /// of updates. A log that hangs has a lower limit.
+    pub(crate) fn has_capacity(&self, now: Time, max_bytes: usize) -> bool {
+        let hangs = self.in_flight.front().is_some_and(|write| now.since(write.at) >= HUNG_AFTER);
+        let max_bytes = if hangs { max_bytes.min(HUNG_MAX_BYTES) } else { max_bytes };
         self.unsynced_bytes < max_bytes && self.in_flight.len() < IN_FLIGHT_MAX
     }
 
@@ -90,6 +99,7 @@ impl Journal {
     /// Hands out what is staged, and its first position. With it, `version` becomes durable.
     pub(crate) fn flush(
         &mut self,
+        now: Time,
         version: &VersionVector,
         unix_ms: i64,
     ) -> Option<(LogIndex, Vec<Record>)> {
@@ -102,6 +112,7 @@ impl Journal {
         let len_bytes = records.iter().map(Record::len_bytes).sum();
         self.unsynced_bytes += len_bytes;
         self.in_flight.push_back(Write {
+            at: now,
             last: self.last,
             len_bytes,
             version: version.clone(),

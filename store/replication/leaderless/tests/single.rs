@@ -201,6 +201,22 @@ fn a_slow_log_stops_writes() {
 }
 
 #[test]
+fn a_log_takes_a_burst_but_little_while_it_hangs() {
+    let mut core = core(|_| ());
+    let update = NewUpdate { time: 1000 << 16, body: vec![0; 1 << 20].into() };
+    step(&mut core, 0, Input::Write { updates: vec![update] });
+    let has_capacity = [4_999, 5_000].map(|at_ms| {
+        step(&mut core, at_ms, Input::Tick { unix_ms: 1000 });
+        core.has_capacity()
+    });
+    assert_eq!(has_capacity, [true, false]);
+
+    let position = core.position();
+    step(&mut core, 5_000, Input::Persisted { position });
+    assert!(core.has_capacity());
+}
+
+#[test]
 fn a_hung_log_limits_the_number_of_small_writes() {
     let mut core = core(|_| ());
     let mut writes = 0;
