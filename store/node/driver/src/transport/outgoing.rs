@@ -441,7 +441,10 @@ async fn write_queued(
             _ = ping.tick() => {
                 let bootstrap_id = peer_directory.bootstrap_id();
                 let next_batch = peer_directory.next_batch.load(Ordering::Relaxed);
-                shared.queue.hold().append_ping(bootstrap_id, next_batch);
+                let round_trip_us = shared.traffic.round_trip_us.load(Ordering::Relaxed);
+                let mut queue = shared.queue.hold();
+                queue.padding.on_round_trip(Duration::from_micros(round_trip_us));
+                queue.append_ping(bootstrap_id, next_batch);
             }
         }
 

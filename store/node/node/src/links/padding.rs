@@ -25,6 +25,9 @@ const JUMBO_LEN_BYTES: usize = 9_000;
 /// One of this many padded pings fills a jumbo frame. A path that drops only those is rare, and a
 /// node of a large cluster has hundreds of connections.
 const JUMBO_ONE_OF: u64 = 8;
+/// A longer round trip shows a full queue. That drops large packets first, so the padding would
+/// delay the heartbeats further. A wrong MTU fills no queue.
+const CONGESTED_ROUND_TRIP: Duration = Duration::from_millis(400);
 
 /// The padding of one connection.
 pub struct Padding {
@@ -46,6 +49,12 @@ impl Padding {
     /// The connection carries a message.
     pub fn on_message(&mut self) {
         self.is_in_use = true;
+    }
+
+    /// This is the latest round trip to the peer. Call this just before a periodic ping.
+    pub fn on_round_trip(&mut self, round_trip: Duration) {
+        let is_new = self.padded_pings == 0;
+        self.is_in_use &= is_new || round_trip < CONGESTED_ROUND_TRIP;
     }
 
     /// The connection sends a ping. Returns how many bytes to add to it.
@@ -70,7 +79,7 @@ impl Default for Padding {
 
 #[cfg(test)]
 mod tests {
-    use super::Padding;
+    use super::{CONGESTED_ROUND_TRIP, Padding};
 
     #[test]
     fn a_new_connection_is_padded_and_an_idle_one_is_not() {
@@ -78,6 +87,18 @@ mod tests {
         assert_eq!([padding.on_ping(), padding.on_ping()], [1_448, 0]);
         padding.on_message();
         assert_eq!([padding.on_ping(), padding.on_ping()], [1_448, 0]);
+    }
+
+    #[test]
+    fn a_congested_link_gets_only_the_first_padding() {
+        let mut padding = Padding::default();
+        let round_trips = [CONGESTED_ROUND_TRIP, CONGESTED_ROUND_TRIP, CONGESTED_ROUND_TRIP / 2];
+        let lens_bytes = round_trips.map(|round_trip| {
+            padding.on_message();
+            padding.on_round_trip(round_trip);
+            padding.on_ping()
+        });
+        assert_eq!(lens_bytes, [1_500, 0, 1_500]);
     }
 
     #[test]
