@@ -39,9 +39,15 @@ pub fn has_read(request: &ShardRequest) -> bool {
 
 /// Whether a request reads rows for a backup.
 pub fn is_backup(request: &ShardRequest) -> bool {
+    backup_chunk(request).is_some()
+}
+
+/// The number of the chunk that a request reads for a backup. Chunk 0 takes a snapshot.
+pub fn backup_chunk(request: &ShardRequest) -> Option<u64> {
     match request {
-        ShardRequest::Session { request, .. } => is_backup(request),
-        request => matches!(request, ShardRequest::ReadRows { .. }),
+        ShardRequest::Session { request, .. } => backup_chunk(request),
+        ShardRequest::ReadRows { chunk, .. } => Some(*chunk),
+        _ => None,
     }
 }
 

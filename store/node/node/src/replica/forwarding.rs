@@ -12,12 +12,15 @@
 //! old requests. They also refuse those from before their restart, because they have forgotten
 //! which ones they have seen.
 //!
+//! At most one replica takes a snapshot for a backup, so its chunks cannot come from two. Without a
+//! response, the first chunk fails, and the reader starts again with a new number.
+//!
 //! Replicas that the failure detector suspects are used last. A slow read is also sent to a second
 //! replica (a hedged request), if both have equally good data: because the read belongs to a
 //! session, or because it contacts several replicas anyway.
 
-use super::SWEEP_INTERVAL;
 use super::requests::QuorumRequest;
+use super::{SWEEP_INTERVAL, admit};
 use crate::coverage_points;
 use crate::forwarded::{fail, respond};
 use crate::forwarder::{self, Forwarder, REQUESTS_MAX, Route};
@@ -226,6 +229,7 @@ impl Forwarding {
             let can_hedge = has_quorum_reads
                 || quorum.reads > Some(1)
                 || matches!(request.body, ShardRequest::Session { .. });
+            let can_hedge = can_hedge && !admit::is_backup(&request.body);
             let is_late = now.since(sent.at) >= HEDGE_DELAY;
             is_late && can_hedge && request.body.is_read() && !sent.is_hedged && sent.to != to
         };
@@ -361,7 +365,8 @@ impl Forwarding {
 
         for Sent { queued, attempts, .. } in self.forwarder.take_ended(has_ended) {
             let (request, _) = &queued;
-            if request.deadline > now && is_repeatable(request) {
+            let takes_snapshot = admit::backup_chunk(&request.body) == Some(0);
+            if request.deadline > now && is_repeatable(request) && !takes_snapshot {
                 coverage_points::READ_FORWARDED_AGAIN.reach();
                 again.push((queued, attempts));
             } else {
@@ -485,6 +490,20 @@ mod tests {
             }
             assert!(matches!(out[..], [Effect::Respond { sequence: 1, .. }]), "{out:?}");
         }
+    }
+
+    #[test]
+    fn only_one_replica_takes_the_snapshot_of_a_backup() {
+        let mut forwarding = forwarding(true);
+        let mut out = Vec::new();
+        let mut backup = queued(1, &["GET", "a"]);
+        backup.0.body = ShardRequest::ReadRows { backup: 1, chunk: 0 };
+        forwarding.forward(START, [backup], &mut out);
+        forwarding.sweep(START + HEDGE_DELAY, &mut out);
+        forwarding.sweep(START + RESPONSE_TIMEOUT, &mut out);
+        assert_eq!(sent(&out).len(), 1);
+        let failed = Effect::Fail { sequence: 1, failure: RequestFailure::NotApplied };
+        assert_eq!(out.last(), Some(&failed));
     }
 
     #[test]
