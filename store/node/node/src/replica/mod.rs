@@ -444,8 +444,13 @@ impl Replica {
         let is_merging = self.rows.merge_deadline().is_some();
         self.pause.update(&self.core, &self.protocol, is_merging, is_exceeded);
 
+        if self.rows.is_merging_in_steps() {
+            self.spill_limit.on_merging(now);
+        }
+
         // A paused replica takes no updates, so it has no reason to stop them.
-        self.core.set_backpressure(is_exceeded && !self.is_paused());
+        let is_harmed = !self.is_paused() && (self.lag.is_long(now) || self.pause.is_full());
+        self.core.set_backpressure(self.spill_limit.needs_backpressure(now, is_harmed));
         let mut has_backpressure = self.core.has_backpressure();
         bug!(BACKPRESSURE_IGNORED, has_backpressure = is_exceeded);
         self.data.set_backpressure(has_backpressure);

@@ -86,6 +86,11 @@ impl Pause {
         self.is_spared || self.is_too_far_behind
     }
 
+    /// Whether this node has no room for more data.
+    pub fn is_full(&self) -> bool {
+        self.room.is_full()
+    }
+
     /// Whether there is room to merge the rows that this replica has received.
     pub fn can_catch_up(&self) -> bool {
         !self.is_too_far_behind

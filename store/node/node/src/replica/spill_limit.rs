@@ -20,17 +20,21 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 const MARGIN_SHARE: u64 = 4;
 /// Each keyspace may spill this fraction (1/n) of the reserve. So little is not why a disk is full.
 const MINIMUM_SHARE: u64 = 8;
+/// After a merge, a replica has this long to catch up before it stops any writes.
+const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 
 pub struct SpillLimit {
     /// The shards of the keyspace share its limit equally.
     shards: u64,
     measure_at: Time,
     is_exceeded: bool,
+    /// No backpressure is needed before this time.
+    quiet_until: Time,
 }
 
 impl SpillLimit {
     pub fn new(now: Time) -> SpillLimit {
-        SpillLimit { shards: 1, measure_at: now, is_exceeded: false }
+        SpillLimit { shards: 1, measure_at: now, is_exceeded: false, quiet_until: now }
     }
 
     pub fn set_shards(&mut self, shards: u64) {
@@ -40,6 +44,17 @@ impl SpillLimit {
     /// Whether the shard has used its share, as of the last measurement.
     pub fn is_exceeded(&self) -> bool {
         self.is_exceeded
+    }
+
+    /// The replica is merging chunks, and takes no updates. So writes cost it no room.
+    pub fn on_merging(&mut self, now: Time) {
+        self.quiet_until = now + CATCH_UP_TIME;
+    }
+
+    /// Whether all replicas should refuse writes. `is_harmed`: further updates would be spilled, or
+    /// find the node full. Otherwise, the rows only wait for the sweep.
+    pub fn needs_backpressure(&self, now: Time, is_harmed: bool) -> bool {
+        self.is_exceeded && is_harmed && now >= self.quiet_until
     }
 
     /// The next update must not rely on an earlier measurement.
@@ -72,7 +87,7 @@ fn limit_bytes(DiskRoom { free_bytes, reserve_bytes }: DiskRoom) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{DiskRoom, SpillLimit, Time};
+    use super::{CATCH_UP_TIME, DiskRoom, SpillLimit, Time};
     use crate::room::Room;
 
     #[test]
@@ -97,6 +112,19 @@ mod tests {
 
         assert_eq!(spilled, [4_001, 2_000, 1_000, 500, 250]);
         assert_eq!(Room::of(free_bytes, reserve_bytes), Room::Ample);
+    }
+
+    #[test]
+    fn a_returning_replica_stops_no_writes_while_it_merges_or_sweeps() {
+        let mut limit = SpillLimit::new(Time(0));
+        limit.update(Time(0), 101, || Some(DiskRoom { free_bytes: 0, reserve_bytes: 800 }));
+        assert!(limit.needs_backpressure(Time(0), true));
+
+        limit.on_merging(Time(0));
+        assert!(!limit.needs_backpressure(Time(0), true));
+        let later = Time(0) + CATCH_UP_TIME;
+        assert!(!limit.needs_backpressure(later, false));
+        assert!(limit.needs_backpressure(later, true), "another replica is still away");
     }
 
     #[test]
