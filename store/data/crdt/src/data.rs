@@ -40,6 +40,8 @@ const CACHE_TOMBSTONES_MAX_BYTES: u64 = 256 << 20;
 /// How many of the keys or elements of a delete may be missing, if the quota has no room for its
 /// tombstones.
 const MISSING_MAX: usize = 100;
+/// Under backpressure, a transaction is refused if trying out its commands takes more steps.
+const TRIED_STEPS_MAX: usize = 1 << 20;
 /// The maximum number of keys that one update evicts, and the size at which it ends that.
 const EVICTED_MAX: usize = 4_096;
 const EVICTING_LEN_MAX_BYTES: usize = 4 << 20;
@@ -624,8 +626,7 @@ impl MergedData {
                 script.spec().name,
                 "a script is refused only once it writes: run it outside of MULTI",
             ));
-        } else if self.has_backpressure && commands.iter().any(writes_key) {
-            // Only its execution would show whether a delete finds its data.
+        } else if self.has_backpressure && self.may_add_rows(UnixMs(unix_ms), seed, commands) {
             return Some(Reply::error(TOO_MUCH_SPILLED));
         } else if self.has_too_many_tombstones(commands) {
             return Some(Reply::error(TOO_MANY_TOMBSTONES));
@@ -638,6 +639,34 @@ impl MergedData {
         may_exceed
             .then(|| self.registers.dataset_mut().refusal(UnixMs(unix_ms), seed, commands))
             .flatten()
+    }
+
+    /// Whether backpressure would refuse one of these commands alone. Only its execution shows
+    /// whether a delete finds its data. Changes nothing.
+    fn may_add_rows(&mut self, now: UnixMs, seed: u64, commands: &[Command]) -> bool {
+        self.published.extend(self.registers.dataset_mut().take_published());
+        let published = self.published.len();
+        let steps = self.dataset().steps();
+
+        for command in commands {
+            if !writes_key(command) || refusal(command, self.terms).is_some() {
+                continue;
+            }
+            let work = usize::try_from(self.dataset().steps() - steps).unwrap_or(usize::MAX);
+            if command.spec().may_take_memory() || work > TRIED_STEPS_MAX {
+                return true;
+            }
+
+            let Ok(by_name) = removal_by_name(self.dataset(), now, command).transpose() else {
+                continue;
+            };
+            let attempt = self.try_out(now, seed, by_name.as_ref().unwrap_or(command), 0, Some(0));
+            self.published.truncate(published);
+            if attempt.reply == Reply::error(TOO_MUCH_SPILLED) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Reads an update of another replica, for [`MergedData::merge_decoded`].

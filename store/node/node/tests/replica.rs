@@ -718,6 +718,13 @@ fn a_keyspace_is_refused_before_it_fills_the_disk_of_any_replica() {
         assert_eq!(cluster.get(1, "DEL deleted"), Reply::Integer(1));
         assert!(is_refused_for_spilling(&cluster.outcomes[&request].as_ref().unwrap()[0]));
 
+        let commands = vec![command("EXPIRE kept 100"), command("DEL kept")];
+        let request =
+            cluster.request(1, ShardRequest::Transaction { watched: Vec::new(), commands });
+        cluster.run(10);
+        let replies = Reply::Array(vec![Reply::Integer(1), Reply::Integer(1)]);
+        assert_eq!(cluster.outcomes[&request], Ok(vec![replies]));
+
         // A dead replica needs no room.
         cluster.cut_off.push(NodeId(2));
         cluster.run(4_000);
