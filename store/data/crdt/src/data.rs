@@ -1016,8 +1016,9 @@ impl MergedData {
             }
         }
 
+        let is_refused_move = self.has_backpressure && moves_data(command);
         if tombstones_max.is_some_and(|max| writes.len() as u64 > max)
-            && misses_data(command, &reply, &effects, &writes)
+            && (is_refused_move || misses_data(command, &reply, &effects, &writes))
         {
             let text = if self.has_backpressure { TOO_MUCH_SPILLED } else { TOO_MANY_TOMBSTONES };
             refusal.get_or_insert_with(|| Reply::error(text));
@@ -1101,6 +1102,12 @@ fn writes_key(command: &Command) -> bool {
     !command.spec().is_read() && command.first_key().is_some()
 }
 
+/// Whether a command writes its data to another place. Redis does not count that as growth, but
+/// here it leaves tombstones at the old one.
+fn moves_data(command: &Command) -> bool {
+    matches!(command.spec().name, "move" | "rename" | "renamenx" | "smove")
+}
+
 /// Whether a command changes nothing here, or names much more than it finds.
 fn misses_data(command: &Command, reply: &Reply, effects: &[Effect], writes: &[Write]) -> bool {
     let named = writes.len().min(command.arguments().len());
@@ -1123,4 +1130,34 @@ fn newest(deltas: &[Delta]) -> u64 {
         .map(|stamp| stamp.timestamp.time)
         .max()
         .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MergedData, TOO_MUCH_SPILLED, Terms};
+    use quorate_redis_data::Command;
+    use quorate_resp::Reply;
+    use quorate_table::MemoryTables;
+    use quorate_types::{Bytes, Dot, NodeId, ReplicaId};
+
+    fn reply(data: &mut MergedData, sequence: u64, text: &str) -> Reply {
+        let args = text.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+        let commands = [Command::parse(args, 0).expect("a command")];
+        let dot = Dot { replica: ReplicaId { node: NodeId(1), incarnation: 1 }, sequence };
+        let evaluated = data.evaluate_some(&MemoryTables::new(), dot, 1, 0, &commands, 1 << 20);
+        evaluated.expect("readable").replies.remove(0)
+    }
+
+    #[test]
+    fn backpressure_refuses_moves() {
+        let mut data = MergedData::new(2, "causal");
+        data.set_terms(Terms { has_local_conditions: true, ..data.terms() });
+        assert_eq!(reply(&mut data, 1, "SADD old member"), Reply::Integer(1));
+
+        data.set_backpressure(true);
+        for text in ["RENAME old new", "RENAMENX old new", "SMOVE old new member", "MOVE old 1"] {
+            assert_eq!(reply(&mut data, 2, text), Reply::error(TOO_MUCH_SPILLED), "{text}");
+        }
+        assert_eq!(reply(&mut data, 2, "SREM old member"), Reply::Integer(1));
+    }
 }
