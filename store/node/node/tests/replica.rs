@@ -639,7 +639,9 @@ fn keys_after_an_interrupted_merge(restarts: bool) -> Reply {
         }
     }
     cluster.loses_updates = false;
+    let backup = cluster.request(3, ShardRequest::ReadRows { backup: 1, chunk: 0 });
     cluster.run(10);
+    assert!(cluster.outcomes[&backup].is_ok(), "another replica serves it");
     let merged = registers(&cluster);
     assert!((2..600).contains(&merged), "one step merges only a part, but there are {merged}");
 

@@ -71,9 +71,9 @@ impl Replica {
         let mut reads = BTreeMap::<usize, Vec<QuorumRequest>>::new();
         let mut others = Vec::new();
         for (request, quorum) in requests {
-            // A backup needs the writes since the pause, and any replica can serve it.
-            if self.is_paused() && admit::is_backup(&request.body) && self.forwarding.is_possible()
-            {
+            // A backup needs the newest writes, and any replica can serve it.
+            let is_backup = admit::is_backup(&request.body);
+            if is_backup && self.takes_no_updates() && self.forwarding.is_possible() {
                 self.forwarding.forward(now, [(request, quorum)], out);
                 continue;
             }
