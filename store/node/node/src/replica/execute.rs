@@ -71,9 +71,12 @@ impl Replica {
         let mut reads = BTreeMap::<usize, Vec<QuorumRequest>>::new();
         let mut others = Vec::new();
         for (request, quorum) in requests {
-            // A backup needs the newest writes, and any replica can serve it.
-            let is_backup = admit::is_backup(&request.body);
-            if is_backup && self.takes_no_updates() && self.forwarding.is_possible() {
+            // A backup needs the newest writes, and any replica can serve it. Another node can
+            // choose another replica. But the clients of this one may need writes that only it has.
+            let is_returned = self.forwarding.takes_all_requests
+                && matches!(request.origin, crate::Origin::Member(..));
+            let goes_elsewhere = is_returned || admit::is_backup(&request.body);
+            if goes_elsewhere && self.takes_no_updates() && self.forwarding.is_possible() {
                 self.forwarding.forward(now, [(request, quorum)], out);
                 continue;
             }

@@ -64,14 +64,14 @@ impl Replica {
     }
 
     /// Whether other nodes execute the requests of this node's clients, because it does not have
-    /// the data yet, will not keep it, or takes no updates.
+    /// the data yet, will not keep it, or is paused.
     pub(super) fn is_elsewhere(&self) -> bool {
         let stays =
             |placement: &Placement| placement.replicas.next.contains_key(&self.core.replica().node);
         let keeps = self.core.has_data() && self.placement.as_ref().is_none_or(stays);
         self.forwarding.takes_all_requests
             && self.forwarding.is_possible()
-            && (!keeps || self.takes_no_updates())
+            && (!keeps || self.is_paused())
     }
 
     /// Whether it is paused, or merges the chunks of another replica. Both can take long.
