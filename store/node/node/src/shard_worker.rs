@@ -43,8 +43,8 @@ pub struct ShardWorker {
 struct Absence {
     /// The members that it needs.
     members: Vec<NodeId>,
-    /// The data of the requests and messages that have arrived meanwhile.
-    waiting_bytes: usize,
+    /// The inputs that it has taken along. They count as waiting until it is taken back.
+    backlog: Backlog,
 }
 
 /// What the shards of a worker have in common.
@@ -75,13 +75,50 @@ fn earlier(one: Option<Time>, other: Option<Time>) -> Option<Time> {
     }
 }
 
-type Inputs = VecDeque<(Time, Input)>;
+/// The inputs for a shard, with the times of their arrival.
+#[derive(Default)]
+struct Inputs {
+    queue: VecDeque<(Time, Input)>,
+    /// The sum of their data.
+    len_bytes: usize,
+}
+
+impl Inputs {
+    fn push(&mut self, now: Time, input: Input) {
+        self.len_bytes += data_len_bytes(&input);
+        self.queue.push_back((now, input));
+    }
+
+    fn pop(&mut self) -> Option<(Time, Input)> {
+        let (arrived_at, input) = self.queue.pop_front()?;
+        self.len_bytes -= data_len_bytes(&input);
+        Some((arrived_at, input))
+    }
+
+    fn append(&mut self, later: Inputs) {
+        self.len_bytes += later.len_bytes;
+        self.queue.extend(later.queue);
+    }
+
+    fn backlog(&self) -> Backlog {
+        let oldest_at = self.queue.front().map(|(arrived_at, _)| *arrived_at);
+        Backlog { inputs: self.queue.len(), len_bytes: self.len_bytes, oldest_at }
+    }
+}
+
+/// How much waits for a shard, and since when.
+#[derive(Clone, Copy, Default)]
+struct Backlog {
+    inputs: usize,
+    len_bytes: usize,
+    oldest_at: Option<Time>,
+}
 
 /// If more inputs wait for a shard, requests are refused, and messages are lost.
 const WAITING_MAX: usize = 16_384;
 /// The same happens if this much data waits for a shard that is blocked, as by tables that hang.
 const WAITING_MAX_BYTES: usize = 16 << 20;
-/// A shard is blocked if its thread has not returned it for this long. A burst is served sooner.
+/// A shard is blocked if an input has waited for this long. A burst is served sooner.
 const BLOCKED_AFTER: Duration = Duration::from_secs(2);
 
 /// The size of the requests, updates or rows in an input for a replica.
@@ -118,7 +155,7 @@ impl OffloadedShard {
 
     /// Processes the next input. Returns false if there is none.
     pub fn step(&mut self, now: Time) -> bool {
-        let Some((arrived_at, input)) = self.inputs.pop_front() else { return false };
+        let Some((arrived_at, input)) = self.inputs.pop() else { return false };
 
         // Under overload, only requests of clients are refused. All other inputs are processed.
         let is_overloaded = self.hosted.overload.refuses(now, now.since(arrived_at));
@@ -297,7 +334,7 @@ impl ShardWorker {
             let Some(hosted) = self.shards.get_mut(&group) else { continue };
 
             // Inputs that have arrived earlier are processed with the old declaration.
-            for (at, input) in self.waiting.remove(&group).into_iter().flatten() {
+            for (at, input) in self.waiting.remove(&group).unwrap_or_default().queue {
                 hosted.step(at, input, &mut self.shared, out);
             }
 
@@ -381,7 +418,7 @@ impl ShardWorker {
             if !hosted.needs(now, input) {
                 self.shared.schedule(hosted.deadline);
             } else if self.offloads {
-                self.waiting.entry(*group).or_default().push_back((now, input.clone()));
+                self.waiting.entry(*group).or_default().push(now, input.clone());
             } else {
                 if is_tick {
                     hosted.queue_election(now, &mut self.shared);
@@ -393,7 +430,7 @@ impl ShardWorker {
         // An offloaded shard needs no tick: its deadline is scheduled when it is taken back.
         if !is_tick {
             for group in self.offloaded.keys() {
-                self.waiting.entry(*group).or_default().push_back((now, input.clone()));
+                self.waiting.entry(*group).or_default().push(now, input.clone());
             }
         }
     }
@@ -539,18 +576,17 @@ impl ShardWorker {
             return;
         }
 
-        let inputs = self.waiting.entry(group).or_default();
-        let mut is_full = inputs.len() >= WAITING_MAX;
-        if let Some(Absence { waiting_bytes, .. }) = self.offloaded.get_mut(&group) {
-            let is_blocked = inputs.front().is_some_and(|(at, _)| now.since(*at) >= BLOCKED_AFTER);
-            is_full |= is_blocked && *waiting_bytes >= WAITING_MAX_BYTES;
-            *waiting_bytes = waiting_bytes.saturating_add(data_len_bytes(&input));
-        }
+        let taken = self.offloaded.get(&group).map(|absence| absence.backlog).unwrap_or_default();
+        let here = self.waiting.get(&group).map(Inputs::backlog).unwrap_or_default();
+        let oldest_at = taken.oldest_at.or(here.oldest_at);
+        let is_blocked = oldest_at.is_some_and(|at| now.since(at) >= BLOCKED_AFTER);
+        let has_much_data = is_blocked && taken.len_bytes + here.len_bytes >= WAITING_MAX_BYTES;
+        let is_full = has_much_data || taken.inputs + here.inputs >= WAITING_MAX;
 
         // Other inputs, such as the completion of a write, must not be lost.
         let is_dropped = is_full && (matches!(input, Input::Peer { .. }) || refuse(&input, out));
         if !is_dropped {
-            inputs.push_back((now, input));
+            self.waiting.entry(group).or_default().push(now, input);
         }
     }
 
@@ -571,7 +607,7 @@ impl ShardWorker {
             let inputs = self.waiting.remove(&group).expect("inputs wait for a ready shard");
             let hosted = self.shards.remove(&group).expect("a ready shard is here");
             let members = hosted.shard.replica().into_iter().flat_map(moving_members).collect();
-            self.offloaded.insert(group, Absence { members, waiting_bytes: 0 });
+            self.offloaded.insert(group, Absence { members, backlog: inputs.backlog() });
             shards.push(OffloadedShard { hosted, inputs, effects: Vec::new() });
         }
         shards
@@ -585,8 +621,8 @@ impl ShardWorker {
         let group = hosted.shard.id();
         assert!(self.offloaded.remove(&group).is_some(), "shard {group} was offloaded");
 
-        inputs.extend(self.waiting.remove(&group).into_iter().flatten());
-        if !inputs.is_empty() {
+        inputs.append(self.waiting.remove(&group).unwrap_or_default());
+        if !inputs.queue.is_empty() {
             self.waiting.insert(group, inputs);
         }
         self.shards.insert(group, hosted);

@@ -1124,7 +1124,14 @@ fn little_data_waits_for_a_shard_that_is_blocked() {
     assert!(!(0..20).any(|_| is_refused(&mut node, 0)), "a burst waits");
     assert!(is_refused(&mut node, 2));
 
+    // Slow tables let the thread return the shard, but its backlog stays.
     node.take_back(blocked, &mut Vec::new());
+    let mut slow = node.offload().pop().expect("inputs are left");
+    assert!(is_refused(&mut node, 2));
+
+    while slow.step(start) {}
+    node.take_back(slow, &mut Vec::new());
+    assert!(node.offload().is_empty());
     assert!(!is_refused(&mut node, 2));
 }
 
