@@ -116,7 +116,8 @@ struct Backlog {
 
 /// If more inputs wait for a shard, requests are refused, and messages are lost.
 const WAITING_MAX: usize = 16_384;
-/// The same happens if this much data waits for a shard that is blocked, as by tables that hang.
+/// If this much data waits for a shard that is blocked, as by tables that hang, requests of this
+/// node are refused, and updates and rows are lost. The replica fetches those again.
 const WAITING_MAX_BYTES: usize = 16 << 20;
 /// A shard is blocked if an input has waited for this long. A burst is served sooner.
 const BLOCKED_AFTER: Duration = Duration::from_secs(2);
@@ -137,6 +138,12 @@ fn data_len_bytes(input: &Input) -> usize {
         Input::Peer { message, .. } => message.data_len_bytes(),
         _ => 0,
     }
+}
+
+/// Whether a replica may lose this input for its size.
+fn is_fetched_again(input: &Input) -> bool {
+    let Input::Peer { message: PeerMessage::Leaderless(message), .. } = input else { return false };
+    matches!(message.body, leaderless::Body::Updates { .. } | leaderless::Body::Rows(_))
 }
 
 /// A shard with its inputs, for another thread. It gets the same inputs in the same order as
@@ -581,10 +588,14 @@ impl ShardWorker {
         let oldest_at = taken.oldest_at.or(here.oldest_at);
         let is_blocked = oldest_at.is_some_and(|at| now.since(at) >= BLOCKED_AFTER);
         let has_much_data = is_blocked && taken.len_bytes + here.len_bytes >= WAITING_MAX_BYTES;
-        let is_full = has_much_data || taken.inputs + here.inputs >= WAITING_MAX;
+        let is_full = taken.inputs + here.inputs >= WAITING_MAX;
 
         // Other inputs, such as the completion of a write, must not be lost.
-        let is_dropped = is_full && (matches!(input, Input::Peer { .. }) || refuse(&input, out));
+        let is_dropped = if matches!(input, Input::Peer { .. }) {
+            is_full || has_much_data && is_fetched_again(&input)
+        } else {
+            (is_full || has_much_data) && refuse(&input, out)
+        };
         if !is_dropped {
             self.waiting.entry(group).or_default().push(now, input);
         }

@@ -1136,6 +1136,33 @@ fn little_data_waits_for_a_shard_that_is_blocked() {
 }
 
 #[test]
+fn a_blocked_shard_loses_only_what_it_fetches_again() {
+    let mut cluster = Cluster::new();
+    cluster.run(1_000);
+    let start = cluster.now;
+    let replica = cluster.members.remove(&NodeId(1)).expect("a member").replica;
+    let mut node = ShardWorker::default();
+    node.add(start, Shard::Leaderless(Box::new(replica)), &mut Vec::new());
+    node.begin_offloading();
+
+    let large = command(&format!("SET k {}", "v".repeat(1 << 20)));
+    let write = ShardRequest::Commands(vec![large; 17]);
+    node.step(start, request_input(start, 1, write, Quorum::default()), &mut Vec::new());
+    let blocked = node.offload().pop().expect("an input waits");
+
+    let sent_at = start + std::time::Duration::from_secs(2);
+    for body in [Body::Updates { request: None, updates: Vec::new() }, Body::Backpressure] {
+        let message = PeerMessage::Leaderless(Message { incarnation: 1, epoch: Epoch(0), body });
+        let input = Input::Peer { from: NodeId(2), group: GROUP, message, sent_at };
+        node.step(sent_at, input, &mut Vec::new());
+    }
+
+    node.take_back(blocked, &mut Vec::new());
+    let mut offloaded = node.offload().pop().expect("inputs are left");
+    assert_eq!([(); 3].map(|()| offloaded.step(sent_at)), [true, true, false]);
+}
+
+#[test]
 fn an_offloaded_shard_gets_its_inputs_in_their_order() {
     let mut cluster = Cluster::new();
     cluster.run(1_000);
