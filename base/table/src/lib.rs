@@ -124,6 +124,15 @@ pub trait Persist: Send + Sync {
     /// [`TableError`]; then what is durable is unknown, and the node must stop.
     fn persist(&self) -> Result<(), TableError>;
 
+    /// Like [`Persist::persist`], and calls the function whenever a part of the work is done. That
+    /// must neither wait nor use the tables.
+    ///
+    /// # Errors
+    /// As for `persist`.
+    fn persist_reporting(&self, _on_progress: &dyn Fn()) -> Result<(), TableError> {
+        self.persist()
+    }
+
     /// Like [`Persist::persist`], and also waits until the rows that were replaced or deleted
     /// before the call have left the files. Commits and reads continue meanwhile. Snapshots keep
     /// their files until they are dropped.

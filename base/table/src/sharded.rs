@@ -163,6 +163,10 @@ struct ShardPersist {
 
 impl Persist for ShardPersist {
     fn persist(&self) -> Result<(), TableError> {
+        self.persist_reporting(&|| ())
+    }
+
+    fn persist_reporting(&self, on_progress: &dyn Fn()) -> Result<(), TableError> {
         let mut durable = self.all.durable.hold();
         if Some(self.all.last_commits.hold().get(&self.shard).copied().unwrap_or(0)) <= *durable {
             return Ok(());
@@ -171,7 +175,7 @@ impl Persist for ShardPersist {
             let tables = self.all.tables.hold();
             (self.all.commits.load(Ordering::Acquire), tables.persist_handle())
         };
-        persist.persist()?;
+        persist.persist_reporting(on_progress)?;
         *durable = Some(commits);
         Ok(())
     }

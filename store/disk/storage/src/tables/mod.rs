@@ -339,6 +339,10 @@ impl Persist for DiskPersist {
         self.generation.store().persist()
     }
 
+    fn persist_reporting(&self, on_progress: &dyn Fn()) -> Result<(), TableError> {
+        self.generation.store().persist_reporting(on_progress)
+    }
+
     fn defragment(&self) -> Result<(), TableError> {
         self.generation.store().defragment()
     }

@@ -14,6 +14,7 @@ use super::state::{Buffer, CommittedState, ReaderState};
 use super::versions::{Version, Versions};
 use quorate_table::{Batch, TableError};
 use quorate_types::Lock;
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
@@ -46,6 +47,8 @@ struct Work {
     full: VecDeque<(Arc<Buffer>, u64)>,
     /// The last commit that is in files.
     flushed: u64,
+    /// The number of flushes and merge steps that are complete.
+    steps: u64,
     /// The number of requests to defragment, the last one that has ended, and the last one that has
     /// succeeded.
     defragment_requested: u64,
@@ -161,8 +164,19 @@ impl Store {
 
     /// Returns when everything committed before is in files.
     pub(super) fn persist(&self) -> Result<(), TableError> {
+        self.persist_reporting(&|| ())
+    }
+
+    /// The same, and calls `on_progress` after flushes and merge steps.
+    pub(super) fn persist_reporting(&self, on_progress: &dyn Fn()) -> Result<(), TableError> {
+        let reported = Cell::new(self.work.hold().steps);
         let commit = self.close_buffer(&mut self.newest.hold());
-        self.wait_until(|work| work.flushed >= commit)
+        self.wait_until(|work| {
+            if reported.replace(work.steps) != work.steps {
+                on_progress();
+            }
+            work.flushed >= commit
+        })
     }
 
     /// Returns when the garbage of all earlier commits has left the files.
@@ -253,6 +267,7 @@ impl Store {
         let mut work = self.work.hold();
         work.full.pop_front();
         work.flushed = commit;
+        work.steps += 1;
         self.changed.notify_all();
     }
 
@@ -266,6 +281,8 @@ impl Store {
     /// `files` contain the same rows as the previous ones.
     pub(super) fn on_merged(&self, files: Files) {
         self.versions.set_newest(Version { flushed: self.versions.newest().flushed, files });
+        self.work.hold().steps += 1;
+        self.changed.notify_all();
     }
 
     /// The requests to defragment up to `request` have ended. They fail only for lack of space.

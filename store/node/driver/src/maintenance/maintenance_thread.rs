@@ -253,7 +253,8 @@ fn persist_one(maintained: &Maintained, index: LogIndex, shared: &NodeShared) ->
     let group = maintained.shard.group.id;
     let tables = maintained.shard.group.persist_handle();
     let written_bytes = shared.log_written_bytes.load(Ordering::Relaxed);
-    let persisted = shared.table_sync.run(written_bytes, || tables.persist());
+    let on_progress = || shared.table_sync.on_progress(Instant::now());
+    let persisted = shared.table_sync.run(written_bytes, || tables.persist_reporting(&on_progress));
     let input = match &persisted {
         Ok(()) => Input::Durable { group, index },
         Err(error) => {

@@ -12,12 +12,13 @@ use quorate_types::Lock;
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A busy node can write much during a usual sync, so the log never waits for a shorter one.
+/// A busy node can write much during a usual flush or merge step, so the log waits only if the
+/// tables have completed none for this long.
 const USUAL_MAX: Duration = Duration::from_secs(5);
 /// A slow disk can take long for a usual sync, so the log may always grow by this much.
 const GROWTH_MAX_BYTES: u64 = 32 << 20;
 
-/// When a sync has begun, and how much the log had written then.
+/// When a sync has begun its current step, and how much the log had written before the first one.
 #[derive(Clone, Copy)]
 struct Begun {
     at: Instant,
@@ -34,6 +35,7 @@ impl Begun {
 #[derive(Default)]
 pub struct TableSync {
     begun: Mutex<Option<Begun>>,
+    /// The sync has ended, or one of its steps.
     ended: Condvar,
 }
 
@@ -49,6 +51,14 @@ impl TableSync {
         result
     }
 
+    /// The tables have completed a step of the sync. So they are only slow, and do not hang.
+    pub fn on_progress(&self, now: Instant) {
+        if let Some(begun) = self.begun.hold().as_mut() {
+            begun.at = now;
+        }
+        self.ended.notify_all();
+    }
+
     /// Returns when the log may sync, which has written `written_bytes` so far.
     pub fn wait(&self, now: Instant, written_bytes: u64) {
         let holds_log = |begun: &mut Option<Begun>| {
@@ -62,6 +72,7 @@ impl TableSync {
 #[cfg(test)]
 mod tests {
     use super::{Begun, GROWTH_MAX_BYTES, Instant, TableSync, USUAL_MAX};
+    use quorate_types::Lock;
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::thread;
 
@@ -77,6 +88,18 @@ mod tests {
             (USUAL_MAX, GROWTH_MAX_BYTES),
         ];
         assert_eq!(cases.map(holds_log), [false, false, true]);
+    }
+
+    #[test]
+    fn the_log_does_not_wait_for_tables_that_make_progress() {
+        let table_sync = TableSync::default();
+        table_sync.run(0, || {
+            let later = Instant::now() + 100 * USUAL_MAX;
+            table_sync.on_progress(later);
+            let begun = table_sync.begun.hold().expect("a sync runs");
+            assert!(!begun.holds_log(later, GROWTH_MAX_BYTES));
+            assert!(begun.holds_log(later + USUAL_MAX, GROWTH_MAX_BYTES));
+        });
     }
 
     #[test]
