@@ -653,7 +653,8 @@ impl MergedData {
                 continue;
             }
             let work = usize::try_from(self.dataset().steps() - steps).unwrap_or(usize::MAX);
-            if command.spec().may_take_memory() || work > TRIED_STEPS_MAX {
+            // A move that changes nothing now can succeed after an earlier command.
+            if command.spec().may_take_memory() || moves_data(command) || work > TRIED_STEPS_MAX {
                 return true;
             }
 
@@ -1140,12 +1141,28 @@ mod tests {
     use quorate_table::MemoryTables;
     use quorate_types::{Bytes, Dot, NodeId, ReplicaId};
 
-    fn reply(data: &mut MergedData, sequence: u64, text: &str) -> Reply {
+    fn command(text: &str) -> Command {
         let args = text.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
-        let commands = [Command::parse(args, 0).expect("a command")];
+        Command::parse(args, 0).expect("a command")
+    }
+
+    fn reply(data: &mut MergedData, sequence: u64, text: &str) -> Reply {
+        let commands = [command(text)];
         let dot = Dot { replica: ReplicaId { node: NodeId(1), incarnation: 1 }, sequence };
         let evaluated = data.evaluate_some(&MemoryTables::new(), dot, 1, 0, &commands, 1 << 20);
         evaluated.expect("readable").replies.remove(0)
+    }
+
+    #[test]
+    fn backpressure_refuses_a_transaction_that_makes_its_move_possible() {
+        let mut data = MergedData::new(2, "causal");
+        data.set_terms(Terms { has_local_conditions: true, ..data.terms() });
+        assert_eq!(reply(&mut data, 1, "SADD old member"), Reply::Integer(1));
+        assert_eq!(reply(&mut data, 2, "SADD new member"), Reply::Integer(1));
+
+        data.set_backpressure(true);
+        let commands = ["DEL new", "RENAMENX old new"].map(command);
+        assert_eq!(data.transaction_refusal(1, 0, &commands), Some(Reply::error(TOO_MUCH_SPILLED)));
     }
 
     #[test]
