@@ -204,7 +204,7 @@ impl Disks {
     /// What this node must send to the others, if anything.
     #[must_use]
     pub fn report(&self) -> Option<Report> {
-        Some(self.own()).filter(|own| own.room() != Room::Ample || self.reports_left > 0)
+        Some(self.own()).filter(|report| report.room() != Room::Ample || self.reports_left > 0)
     }
 
     /// Whether the memory of this node is so full that its replicas pause where they can.

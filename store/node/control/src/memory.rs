@@ -80,7 +80,7 @@ impl Memory {
         let clearly_above = (max / 16).saturating_mul(PAUSE_SIXTEENTHS);
         let pause_at = clearly_above.min(usable - max / 16).max(max);
 
-        // A paused replica gets no deletes. So one that has overshot together with the others stays.
+        // A paused replica gets no deletes. So one that has overshot with the others stays.
         let is_leaving = may_pause && footprint > max;
         self.full_at_bytes = is_leaving.then(|| self.full_at_bytes.unwrap_or(kept));
         let has_grown = self.full_at_bytes.is_some_and(|at| kept > at + footprint / GROWTH_SHARE);

@@ -1,4 +1,4 @@
-//! Draws the runs in which disks or memory have a capacity and fill up, and at most one node is down.
+//! Draws the runs in which finite disks or memory fill up, and at most one node is down.
 
 use super::choice::{Range, one, weighted, within};
 use super::{DrawOptions, links};

@@ -5,7 +5,7 @@
 //! as large as the limit appear beside them, which must not keep any shard from growing.
 
 use crate::world::World;
-use crate::world::clients::bulk_load::DELETES_FROM_MS;
+use crate::world::clients::bulk_load::{DELETES_FROM_MS, decide_memory};
 use crate::world::nodes::apply_thread::ApplyThread;
 use crate::world::nodes::running::Running;
 use quorate_consensus::raft::Configuration;
@@ -16,14 +16,6 @@ use quorate_types::{NodeId, Time, reach};
 
 /// What a process without data needs.
 const EMPTY_BYTES: u64 = 256 << 10;
-/// A simulated node has no check of its own for each request. So its clients count as those of a
-/// node that is no member.
-const NO_MEMBER: NodeId = NodeId(0);
-
-/// What a node with these rooms decides for a shard that needs memory.
-pub fn decide(rooms: &Rooms, replicas: &Configuration, has_leader: bool) -> Growth {
-    rooms.decide_memory(NO_MEMBER, replicas, has_leader)
-}
 
 fn usage(running: &Running) -> Vec<ShardUsage> {
     let with_leader = running.machines().values().filter_map(ApplyThread::redis_status);
@@ -91,7 +83,7 @@ impl World {
         }
 
         reach!("sim: a shard grew beside a node without memory", if replicas.members().any(|id| self.must_pause(id)));
-        match decide(rooms, replicas, has_leader) {
+        match decide_memory(rooms, replicas, has_leader) {
             Growth::Admitted => Ok(()),
             Growth::Refused(full) => Err(format!(
                 "A shard has room for its data, but the memory of node {full} stops it."

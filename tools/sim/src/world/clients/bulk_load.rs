@@ -1,16 +1,17 @@
 //! A client that fills one keyspace with large values, and then deletes them.
 //!
 //! As in production, the node that gets a write refuses it if its shard cannot grow, and a paused
-//! node serves nothing. So only the decisions of the nodes keep their disks and memory from overflowing.
+//! node serves nothing. So only the decisions of the nodes keep them from overflowing.
 
 use crate::client::RequestId;
 use crate::scenario::Keyspace;
 use crate::world::clients::probes::{call, request};
 use crate::world::clients::requests::PROBE_TIMEOUT;
-use crate::world::{MS, World, memory};
+use crate::world::{MS, World};
+use quorate_consensus::raft::Configuration;
 use quorate_kv::{Command, DeleteRequest, KeyRange, PutRequest};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Group, Growth, ShardStatus};
+use quorate_node::{Group, Growth, Rooms, ShardStatus};
 use quorate_redis_data::bucket;
 use quorate_types::{NodeId, Time, reach};
 
@@ -110,6 +111,12 @@ impl BulkLoad {
     }
 }
 
+/// What a node with these rooms decides for a shard that needs memory. A simulated node has no
+/// check of its own for each request, so it decides like one that is no member.
+pub fn decide_memory(rooms: &Rooms, replicas: &Configuration, has_leader: bool) -> Growth {
+    rooms.decide_memory(NodeId(0), replicas, has_leader)
+}
+
 /// What `node` decides for the shard of `key`. `None` if it takes no requests.
 fn growth_at(world: &World, node: NodeId, keyspace: Keyspace, key: &str) -> Option<Growth> {
     let shard = match keyspace {
@@ -126,7 +133,7 @@ fn growth_at(world: &World, node: NodeId, keyspace: Keyspace, key: &str) -> Opti
     let rooms = running.monitor.disks().rooms();
     let growth = match rooms.decide(&status.members, keyspace.has_leader()) {
         Growth::Admitted if keyspace != Keyspace::Default => {
-            memory::decide(rooms, &status.members, keyspace.has_leader())
+            decide_memory(rooms, &status.members, keyspace.has_leader())
         }
         by_disks => by_disks,
     };
