@@ -193,7 +193,7 @@ def jumping_clock(cluster, machine):
 # Of its links.
 
 
-@condition()
+@condition(finding="node-down|node-cut-off")
 def drops_large_packets(cluster, machine):
     """Its links to other nodes lose all packets of more than 1,000 bytes."""
     cluster.drop_packets(lambda other: f"{PEERS if other is machine else f'ip saddr {machine.host}'} meta length gt 1000")
