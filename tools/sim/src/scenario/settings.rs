@@ -83,7 +83,7 @@ pub struct Settings {
     /// The capacity of each disk in phase one, in order of node ids. If absent, there is no limit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub disk_kib: Vec<u64>,
-    /// The memory limit of each node, in order of node ids. If absent, there is none.
+    /// The memory limit of each node in phase one, in order of node ids. If absent, there is none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub memory_kib: Vec<u64>,
     /// A client fills this keyspace with large values, and deletes them later. It needs `disk_kib`.

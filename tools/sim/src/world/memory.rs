@@ -36,11 +36,13 @@ impl World {
     pub(crate) fn measure_memory(&mut self, id: NodeId) {
         let Some(max) = self.memory_limit_bytes(id) else { return };
         let has_buffers = self.now() >= Time::from_millis(DELETES_FROM_MS);
+        // An operator heals the cluster by removing the limit.
+        let has_limit = self.now() < Time::from_millis(self.env.scenario.faulty_ms);
         let running = self.host(id).up();
 
         let shards = &usage(running);
         let used = process_bytes(shards) + if has_buffers { max } else { 0 };
-        let process = Some(ProcessMemory { max, used });
+        let process = has_limit.then_some(ProcessMemory { max, used });
         let measurement = Measurement { process, available_bytes: Some(max / 3 * 4), shards };
         running.monitor.on_memory(measurement, running.known.list());
     }
