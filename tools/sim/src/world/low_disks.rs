@@ -302,7 +302,9 @@ impl World {
         }
         let lacks_room =
             |id: &NodeId| !self.is_healthy(*id) || self.memory_room(*id) != Room::Ample;
-        if let Some(id) = self.hosts.ids().into_iter().find(lacks_room) {
+        // A node that an operator has removed has stopped.
+        let mut running = self.hosts.ids().into_iter().filter(|id| self.hosts.is_up(*id));
+        if let Some(id) = running.find(lacks_room) {
             return Err(format!("The data is deleted, but node {id} still lacks room."));
         }
         reach!("sim: equal nodes recovered by deletes", if settings.memory_kib.is_empty());
