@@ -174,6 +174,10 @@ impl Endpoints {
 pub(crate) struct Ports(Vec<(ClientSockets, Endpoint)>);
 
 impl Ports {
+    pub(crate) fn tcp_listeners(&self) -> impl Iterator<Item = &std::net::TcpListener> {
+        self.0.iter().filter_map(|(sockets, _)| sockets.tcp.as_ref())
+    }
+
     /// The URLs for client requests. See [`reachable`]. Other machines cannot reach Unix sockets,
     /// so these are only listed if there is nothing else.
     pub(crate) fn client_urls(&self, has_tls: bool, peer_address: &str) -> Vec<String> {

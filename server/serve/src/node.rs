@@ -312,7 +312,9 @@ impl Args {
         // The nodes of `quorate up` get other peer ports at each start.
         config.guards_address &= !self.until_stdin_closes;
 
-        let running = match restart::start(config, &mut stop).await? {
+        let redis_listener = redis.as_ref().and_then(|port| port.sockets.tcp.as_ref());
+        let listeners: Vec<_> = ports.tcp_listeners().chain(redis_listener).collect();
+        let running = match restart::start(config, &listeners, &mut stop).await? {
             Start::Running(running) => *running,
             Start::Stopped => return Ok(()),
             Start::NoMemory { available_bytes } => {
