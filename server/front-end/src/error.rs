@@ -149,7 +149,7 @@ fn failure_status(failure: RequestFailure, leader_changed: bool) -> CallError {
     let (code, text) = match failure {
         RequestFailure::NoLeader | RequestFailure::TooFewReplicas => return no_leader(),
         RequestFailure::NoMajority => {
-            let text = "no leader: this member cannot reach a majority, so nothing was done; use another member, or try again";
+            let text = "no leader: this member cannot reach a majority, or pauses because it is full, so nothing was done; use another member, or try again";
             return status(Code::Unavailable, text).with_metadata(ERROR_NAME, "no-majority");
         }
         RequestFailure::TimedOut | RequestFailure::NotApplied if leader_changed => {

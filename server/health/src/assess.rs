@@ -135,6 +135,7 @@ fn of_node(member: &Member<'_>, keyspaces: &[Keyspace<'_>], findings: &[Finding]
         severity: findings.iter().filter(is_about).map(|finding| finding.severity).max(),
         responds: member.status.is_some(),
         is_starting: member.status.is_some_and(|status| status.is_starting),
+        is_paused: member.status.is_some_and(NodeStatus::is_paused),
         lag: (member.state == NodeState::Up).then_some(lag),
     }
 }

@@ -63,6 +63,8 @@ pub struct NodeHealth {
     pub responds: bool,
     /// Whether it reports that it has not caught up since its start. It is not ready until then.
     pub is_starting: bool,
+    /// Whether one of its replicas pauses, because its disk or its memory is full.
+    pub is_paused: bool,
     /// The log entries or updates that it lacks, over the shards that it keeps. Those of the last
     /// seconds do not count. `None` if it is not up.
     pub lag: Option<u64>,

@@ -325,6 +325,7 @@ fn state(node: &NodeHealth, error: Option<&str>) -> String {
     let state = match node.state {
         // No other member misses it yet, but nothing shows that it runs.
         NodeState::Up if !node.responds => "unknown",
+        NodeState::Up if node.is_paused => "paused",
         NodeState::Up if node.is_starting => "starting",
         state => state.name(),
     };

@@ -108,12 +108,13 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
     let raise = |finding: Finding| {
         let finding = finding.affecting(limited.iter().copied());
         let higher = resident.saturating_add(resident / 2);
+        // A paused replica gets no deletes.
+        let or_delete = if status.is_paused() { "" } else { ". Or delete keys" };
         // The system would kill a node whose limit is above what its machine has.
         if memory.limit_bytes.is_some_and(|limit| higher > limit / 4 * 3) {
-            return finding.fix("free -h", format!("on {name}: add memory. Or delete keys"));
+            return finding.fix("free -h", format!("on {name}: add memory{or_delete}"));
         }
-        let advice =
-            format!("on {name}, if it has the memory; also set --memory-limit. Or delete keys");
+        let advice = format!("on {name}, if it has the memory; also set --memory-limit{or_delete}");
         finding.fix(format!("redis-cli config set maxmemory {higher}"), advice)
     };
     let usage = |limit| format!("it uses {} of {}", bytes(resident), bytes(limit));

@@ -606,6 +606,7 @@ fn a_node_that_pauses_for_its_memory_says_so() {
     world.replica(2, 1).is_paused = true;
     assert_eq!(world.findings(), "critical memory-full n2");
     assert!(world.health().findings[0].impact.starts_with("n2 pauses"));
+    assert!(world.health().nodes[1].is_paused);
 }
 
 #[test]
