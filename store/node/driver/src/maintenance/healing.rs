@@ -60,7 +60,8 @@ impl Handle {
     pub fn prepare_restart(&self) -> bool {
         let failure = self.failure().borrow().clone();
         let Some(NodeFailure::Machine { keyspace: name, .. }) = failure else {
-            return matches!(failure, Some(NodeFailure::Restart { .. }));
+            // A node whose log has stopped ends only once its disk has space again.
+            return matches!(failure, Some(NodeFailure::Restart { .. } | NodeFailure::Log { .. }));
         };
         let is_alone = self.members().len() == 1;
         let failed = self
