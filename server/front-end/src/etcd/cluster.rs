@@ -48,7 +48,6 @@ pub(super) async fn member_list(
     Reply::new(&pb::MemberListResponse { header, members })
 }
 
-/// Adds a member. Rejects it if the new member could not reach the others.
 /// The peer URLs of a new member, in their usual form.
 ///
 /// # Errors
@@ -59,11 +58,17 @@ pub fn checked_peer_urls(
     urls: Vec<String>,
 ) -> Result<Vec<String>, CallError> {
     let peer_urls = checked_urls(urls)?;
-    if list.present.values().any(|member| member.peer_urls.is_empty()) {
+    if !has_all_addresses(list) {
         return Err(error::no_peer_address());
     }
     check_client_ports(server, list, None, &peer_urls)?;
     Ok(peer_urls)
+}
+
+/// Whether a new member could reach all nodes. A replaced member has left its address to its
+/// successor.
+fn has_all_addresses(list: &ClusterMetadata) -> bool {
+    list.present.values().all(|member| !member.peer_urls.is_empty() || list.is_replaced(member.id))
 }
 
 fn refused(refusal: &RemovalRefusal) -> CallError {
@@ -74,6 +79,7 @@ fn refused(refusal: &RemovalRefusal) -> CallError {
     }
 }
 
+/// Adds a member. Rejects it if the new member could not reach the others.
 pub(super) async fn member_add(
     call: Rpc,
     request: pb::MemberAddRequest,
@@ -333,6 +339,22 @@ fn client_urls(server: &Server, member: &Member) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::checked_urls;
+
+    #[test]
+    fn a_replaced_disk_keeps_no_new_member_out() {
+        use super::{ClusterMetadata, Member, MemberCommand, NodeId, has_all_addresses};
+
+        let member = |id| Member::new(NodeId(id), &format!("n{id}"), &format!("host{id}:1"));
+        let successor = Member { id: NodeId(9), replaces: Some(NodeId(2)), ..member(2) };
+        let list = ClusterMetadata::of((1..=3).map(member), 1);
+        let list = list.apply(&MemberCommand::Add { member: successor }).expect("it may rejoin");
+        let started = Member::new(NodeId(9), "n2", "");
+        let list = list.apply(&MemberCommand::Publish { member: started }).expect("it is listed");
+        assert!(list.present[&NodeId(2)].peer_urls.is_empty() && has_all_addresses(&list));
+
+        let alone = Member { peer_urls: Vec::new(), ..member(1) };
+        assert!(!has_all_addresses(&ClusterMetadata::of([alone], 1)));
+    }
 
     #[test]
     fn peer_urls_name_a_host_and_a_port() {
