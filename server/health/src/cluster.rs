@@ -162,6 +162,8 @@ impl<'a> Member<'a> {
             Some(own) if shut_down_ms.is_some_and(|ms| ms < own.uptime_ms) => NodeState::Restarting,
             Some(own) if is_cut_off(own) && all().any(reaches_majority) => NodeState::CutOff,
             Some(_) => NodeState::Up,
+            // It has no address, so a node that has started since has never missed it.
+            None if listed.is_replaced => NodeState::Down,
             None if !listed.has_started && is_suspected => NodeState::NeverStarted,
             None if shut_down_ms.is_some_and(|ms| ms < RESTART_MS) => NodeState::Restarting,
             None if is_suspected && silent_ms >= down_ms => NodeState::Down,

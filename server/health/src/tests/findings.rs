@@ -600,6 +600,17 @@ fn a_paused_node_reports_its_disk_and_no_missing_leader() {
 }
 
 #[test]
+fn a_node_that_has_never_missed_a_replaced_disk_does_not_hide_it() {
+    let mut world = World::new(3, &[PLAYERS]);
+    replace_and_copy(&mut world, true);
+    let before = world.findings();
+
+    world.node(2).members[2].silent_ms = 0;
+    assert_eq!(world.findings(), before);
+    assert!(before.contains("member-replaced n3"), "{before}");
+}
+
+#[test]
 fn a_node_that_pauses_for_its_memory_says_so() {
     let mut world = World::new(3, &[PLAYERS]);
     world.node(2).memory.is_full = true;
