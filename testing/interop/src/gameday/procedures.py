@@ -91,10 +91,14 @@ def check_status(cluster):
 def wait_until_placed(cluster):
     """Each shard of the bank has a leader, and three replicas. Each node in service has some."""
 
+    def copies(shard):
+        """The id of a replaced disk stays listed without a vote, until an operator gives it up."""
+        return sum("-lost-" not in name for name in shard["replicas"])
+
     def is_placed():
         shards = cluster.keyspace("bank")["shards"]
         holders = {name for shard in shards for name in shard["replicas"]}
-        is_whole = all(shard["leader"] and len(shard["replicas"]) == 3 and not shard["moving_to"] for shard in shards)
+        is_whole = all(shard["leader"] and copies(shard) == 3 and not shard["moving_to"] for shard in shards)
         return is_whole and {machine.name for machine in cluster.serving()} <= holders
 
     until("the shards have moved", is_placed)
