@@ -69,7 +69,7 @@ impl Unmerged {
         Unmerged { due, unix_ms, last: None }
     }
 
-    /// The chunks that an earlier run has left. Deletes them unless they are complete.
+    /// Returns the chunks of an earlier run if they are complete. Otherwise, it deletes them.
     pub fn recover(tables: &mut dyn Tables, due: Time) -> Result<Option<Unmerged>, TableError> {
         let Some(mark) = tables.get(TABLE, COMPLETE_KEY)? else {
             return discard(tables).map(|()| None);
