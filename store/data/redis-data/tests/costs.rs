@@ -72,6 +72,29 @@ fn no_command_passes_a_quota_and_deletes_always_work() {
 }
 
 #[test]
+fn the_expiries_of_fields_count_for_a_quota() {
+    const COUNT: usize = 1000;
+    let mut dataset = Dataset::new(1);
+    let fields: Vec<String> = (0..COUNT).map(|number| number.to_string()).collect();
+    for key in 0..50 {
+        run(&mut dataset, &format!("HSET {key} {} 1", fields.join(" 1 ")));
+    }
+    let max_memory_bytes = dataset.memory_bytes();
+    dataset.set_eviction(Some(Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes }));
+
+    let all = format!("FIELDS {COUNT} {}", fields.join(" "));
+    for key in 0..50 {
+        run(&mut dataset, &format!("HEXPIRE {key} 100 {all}"));
+    }
+    assert!(dataset.memory_bytes() <= max_memory_bytes + (max_memory_bytes / 16).max(256 << 10));
+
+    assert!(run(&mut dataset, &format!("HEXPIRE 49 100 {all}")).is_error());
+    for line in ["HEXPIRE 0 200", "HPERSIST 0", "HEXPIRE 49 0"] {
+        assert!(!run(&mut dataset, &format!("{line} {all}")).is_error(), "{line} adds nothing");
+    }
+}
+
+#[test]
 fn a_bit_writes_one_segment() {
     let mut dataset = Dataset::new(1);
     run(&mut dataset, "SETBIT seen 8000000 1");

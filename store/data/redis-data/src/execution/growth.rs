@@ -4,8 +4,9 @@
 //! name, or `XREADGROUP` with a new consumer. **Idea:** compare the size of the data before and
 //! after each request.
 //!
-//! **Invariant:** a refused request has changed nothing. Deletes and expiries are never refused.
-//! Only the leader measures, before anything is logged, so all replicas have the same data.
+//! **Invariant:** a refused request has changed nothing. Deletes and expiries of keys are never
+//! refused. Only the leader measures, before anything is logged, so all replicas have the same
+//! data.
 
 use crate::command::{Command, ResourceLimit};
 use crate::databases::effect::{Change, Effect};
@@ -23,14 +24,15 @@ fn with_reserve(len_bytes: u64) -> u64 {
     len_bytes.saturating_add((len_bytes / RESERVE_SHARE).max(RESERVE_MIN_BYTES))
 }
 
-/// An expiry needs a few bytes, but only once for each key or field.
+/// The expiry of a key needs a few bytes, once. That of a field counts as data, because it can be
+/// larger than the field.
 fn only_frees(effect: &Effect) -> bool {
     matches!(
         effect.change,
         Change::Delete { .. }
             | Change::Expire { .. }
             | Change::ExpireAt { .. }
-            | Change::SetFieldExpiry { .. }
+            | Change::SetFieldExpiry { at_ms: None, .. }
     )
 }
 
