@@ -141,8 +141,10 @@ pub(super) async fn respond(
     let records = KeyRange::prefix(RECORDS.as_bytes());
     let request = Keyed {
         user: caller.principal.name().unwrap_or_default().to_owned(),
-        has_quota: !caller.may(DEFAULT_KEYSPACE, &[Need::Write(&records)]),
-        keyspace: keyspace.to_owned(),
+        is_restricted: !caller.may(DEFAULT_KEYSPACE, &[Need::Write(&records)]),
+        keyspace: server.handle.keyspace(keyspace).ok_or_else(|| {
+            json_error(ErrorCode::KeyspaceNotFound, &format!("there is no keyspace {keyspace:?}"))
+        })?,
         key,
         fingerprint,
     };
@@ -312,10 +314,11 @@ impl Runner {
 
 /// Whether a reply says that its command or transaction did not run.
 fn is_refusal(reply: &Reply) -> bool {
-    use ErrorCode::{OutOfSpace, PermissionDenied, QuotaExceeded, Unavailable};
+    use ErrorCode::{OutOfSpace, Overloaded, PermissionDenied, QuotaExceeded, Unavailable};
     let Reply::Error(text) = reply else { return false };
     ReplyCode::parse(text) == Some(ReplyCode::ExecAbort)
-        || [PermissionDenied, QuotaExceeded, Unavailable, OutOfSpace].contains(&code_of(text))
+        || [PermissionDenied, QuotaExceeded, Unavailable, Overloaded, OutOfSpace]
+            .contains(&code_of(text))
 }
 
 fn too_many() -> Response {

@@ -5,13 +5,16 @@
 //! request claims its key in the default keyspace first, and saves its response there afterwards.
 //! If its node dies in between, nobody knows how far it came, and a repetition gets this as an
 //! error. **Invariant.** While a key is kept, at most one of its requests writes.
+//!
+//! The records of a keyspace count for its quota, although they are stored elsewhere.
 
 use crate::metadata::session;
 use crate::services::record_store::NodeRecordStore;
 use http::{HeaderValue, header};
-use quorate_driver::Handle;
+use quorate_driver::{Handle, Keyspace};
 use quorate_http::{ErrorCode, Response, json_error};
 use quorate_idempotency::{Attempt, Begun, Keys, Problem, Response as Saved, fingerprint};
+use quorate_kv::{Command, DeleteRequest, KeyRange, deleted_len_bytes};
 use quorate_types::Lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -25,10 +28,16 @@ pub const RECORDS: &str = "idempotency-commands/";
 const SAVED_LEN_MAX_BYTES: usize = 64 << 10;
 /// About the size of a record without its response.
 const RECORD_LEN_BYTES: usize = 400;
-/// How much a user who may not write the records can save through one node in a [`PERIOD`]. Without
-/// a limit, any tenant could fill the default keyspace.
-const QUOTA_LEN_BYTES: usize = 32 << 20;
-const PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
+/// How much a user who may not write the records can have saved for one keyspace. Without a limit,
+/// any tenant could fill the default keyspace.
+const USER_LEN_MAX_BYTES: u64 = 32 << 20;
+/// Records are measured again when this node has used this share of the room that they had left.
+/// So other nodes, which do the same, can exceed a limit only by a little.
+const ROOM_SHARE: u64 = 8;
+/// The pause between two measurements is this many times as long as a measurement.
+const PAUSE_FACTOR: u32 = 20;
+/// An older measurement is forgotten.
+const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(60 * 60);
 /// Requests with a key continue without their client, so connections do not limit their number.
 const RUNNING_MAX: usize = 4096;
 /// How often to try to end an attempt.
@@ -38,35 +47,56 @@ const SAVE_PAUSE: Duration = Duration::from_millis(200);
 pub struct CommandKeys {
     keys: Keys,
     running: Arc<Semaphore>,
-    usage: Mutex<Usage>,
+    default: Keyspace,
+    /// By the prefix of the records.
+    usage: Mutex<BTreeMap<String, Usage>>,
 }
 
 /// A request with an idempotency key.
 pub struct Keyed {
     /// Empty while access control is off.
     pub user: String,
-    pub has_quota: bool,
-    pub keyspace: String,
+    /// Whether the user may not write the records.
+    pub is_restricted: bool,
+    pub keyspace: Keyspace,
     pub key: String,
     pub fingerprint: String,
 }
 
-/// The bytes that each user has saved in the current period.
+impl Keyed {
+    /// It begins with the keyspace, so that the records of all its users have one prefix.
+    fn scope(&self) -> String {
+        format!("{}:{}", self.keyspace.name(), fingerprint(&[&self.user], b""))
+    }
+}
+
+/// A limit for the size of some records.
+struct Limit {
+    prefix: String,
+    len_max_bytes: u64,
+    /// What the client learns if it is reached.
+    advice: &'static str,
+}
+
+/// The size of the records with one prefix.
 struct Usage {
-    since: Instant,
-    len_bytes: BTreeMap<String, usize>,
+    measured_bytes: u64,
+    /// What this node has saved since the measurement began.
+    added_bytes: u64,
+    /// The earliest time for the next measurement.
+    due_at: Instant,
 }
 
 impl Usage {
-    /// Returns false, and counts nothing, if the user's quota was used up before.
-    fn charge(&mut self, now: Instant, user: &str, len_bytes: usize) -> bool {
-        if now.duration_since(self.since) >= PERIOD {
-            *self = Usage { since: now, len_bytes: BTreeMap::new() };
+    /// Returns whether the caller must measure the records now.
+    fn begin_measuring(&mut self, now: Instant, len_max_bytes: u64) -> bool {
+        let room_bytes = len_max_bytes.saturating_sub(self.measured_bytes);
+        let is_due = now >= self.due_at && self.added_bytes >= room_bytes / ROOM_SHARE;
+        if is_due {
+            self.measured_bytes += std::mem::take(&mut self.added_bytes);
+            self.due_at = now + MEASUREMENT_AGE_MAX;
         }
-        let used = self.len_bytes.entry(user.to_owned()).or_default();
-        let has_room = *used < QUOTA_LEN_BYTES;
-        *used += if has_room { len_bytes } else { 0 };
-        has_room
+        is_due
     }
 }
 
@@ -76,7 +106,8 @@ impl CommandKeys {
             keys: Keys::new(Arc::new(NodeRecordStore::new(handle.default_keyspace())))
                 .with_prefix(RECORDS),
             running: Arc::new(Semaphore::new(RUNNING_MAX)),
-            usage: Mutex::new(Usage { since: Instant::now(), len_bytes: BTreeMap::new() }),
+            default: handle.default_keyspace(),
+            usage: Mutex::default(),
         }
     }
 
@@ -85,8 +116,86 @@ impl CommandKeys {
         self.running.clone().try_acquire_owned().ok()
     }
 
-    fn charge(&self, request: &Keyed, len_bytes: usize) -> bool {
-        !request.has_quota || self.usage.hold().charge(Instant::now(), &request.user, len_bytes)
+    /// The limits that apply to the record of a request.
+    fn limits(&self, request: &Keyed) -> impl Iterator<Item = Limit> + use<> {
+        let Keyed { keyspace, is_restricted, .. } = request;
+        let of_user = is_restricted.then(|| Limit {
+            prefix: self.keys.prefix_of(&request.scope()),
+            len_max_bytes: USER_LEN_MAX_BYTES,
+            advice: "this user has too many idempotency keys in this keyspace, and nothing was done: wait until \
+                     they expire, or allow it to write the keys that start with \"idempotency-commands/\" in the \
+                     default keyspace",
+        });
+
+        let of_keyspace = keyspace.declaration().hard_quota().map(|quota| {
+            let data_bytes: u64 = keyspace.redis_usage().map(|shard| shard.len_bytes).sum();
+            let scopes = self.keys.prefix_of(&format!("{}:", keyspace.name()));
+            Limit {
+                prefix: scopes.trim_end_matches('/').to_owned(),
+                len_max_bytes: quota.0.saturating_sub(data_bytes),
+                advice: "the data and the idempotency keys of this keyspace have reached its quota, and nothing was \
+                         done: delete data in a request without a key, or raise the quota",
+            }
+        });
+        of_user.into_iter().chain(of_keyspace)
+    }
+
+    /// Counts bytes that this node saves for a request.
+    fn charge(&self, request: &Keyed, len_bytes: usize) {
+        for limit in self.limits(request) {
+            if let Some(usage) = self.usage.hold().get_mut(&limit.prefix) {
+                usage.added_bytes += len_bytes as u64;
+            }
+        }
+    }
+
+    /// The first limit that leaves no room for the record of a request.
+    async fn reached_limit(&self, request: &Keyed) -> Option<Limit> {
+        for limit in self.limits(request) {
+            if self.must_measure(&limit) {
+                self.measure(&limit).await;
+            }
+            let usage = self.usage.hold();
+            let used_bytes =
+                usage.get(&limit.prefix).map(|used| used.measured_bytes + used.added_bytes);
+            if used_bytes >= Some(limit.len_max_bytes) {
+                return Some(limit);
+            }
+        }
+        None
+    }
+
+    fn must_measure(&self, limit: &Limit) -> bool {
+        let now = Instant::now();
+        let mut usage = self.usage.hold();
+        if let Some(known) = usage.get_mut(&limit.prefix) {
+            return known.begin_measuring(now, limit.len_max_bytes);
+        }
+
+        usage.retain(|_, known| now < known.due_at + MEASUREMENT_AGE_MAX);
+        let due_at = now + MEASUREMENT_AGE_MAX;
+        usage.insert(limit.prefix.clone(), Usage { measured_bytes: 0, added_bytes: 0, due_at });
+        true
+    }
+
+    /// Reads the records, which include those of other nodes and lack those that have expired.
+    async fn measure(&self, limit: &Limit) {
+        let view = self.default.local_view();
+        let len_max_bytes = limit.len_max_bytes;
+        let range = KeyRange::prefix(limit.prefix.as_bytes());
+        let all = Command::Delete(DeleteRequest { range, prev_kv: false });
+        let measure = move || {
+            let began = Instant::now();
+            // Records that cannot be read count as too many.
+            let len_bytes = deleted_len_bytes(&view, &all, len_max_bytes).ok().flatten();
+            (len_bytes.unwrap_or(len_max_bytes), began.elapsed())
+        };
+
+        let Ok((len_bytes, took)) = tokio::task::spawn_blocking(measure).await else { return };
+        if let Some(usage) = self.usage.hold().get_mut(&limit.prefix) {
+            usage.measured_bytes = len_bytes;
+            usage.due_at = Instant::now() + PAUSE_FACTOR * took;
+        }
     }
 
     /// Claims the key of a request.
@@ -94,22 +203,20 @@ impl CommandKeys {
     /// # Errors
     /// The response, if the request must not run: that of its first attempt, or an error.
     pub async fn begin(&self, request: &Keyed) -> Result<Attempt, Response> {
-        let scope = fingerprint(&[&request.user, &request.keyspace], b"");
+        let scope = request.scope();
         Err(match self.keys.begin(&scope, &request.key, &request.fingerprint).await {
             Ok(Begun::Run(attempt)) if attempt.is_recovering => {
                 let response = lost();
                 self.end(request, &attempt, Some(&response)).await;
                 response
             }
-            Ok(Begun::Run(attempt)) if self.charge(request, 0) => return Ok(attempt),
             Ok(Begun::Run(attempt)) => {
+                let Some(limit) = self.reached_limit(request).await else {
+                    self.charge(request, RECORD_LEN_BYTES + request.key.len());
+                    return Ok(attempt);
+                };
                 self.end(request, &attempt, None).await;
-                let text = format!(
-                    "this user has saved {} MiB of idempotency keys on this node today, and nothing was done: allow \
-                     it to write the keys that start with {RECORDS:?} in the default keyspace",
-                    QUOTA_LEN_BYTES >> 20
-                );
-                json_error(ErrorCode::QuotaExceeded, &text)
+                json_error(ErrorCode::QuotaExceeded, limit.advice)
             }
             Ok(Begun::Repeated(saved)) => {
                 let mut response = saved.to_http().map(|_| saved.bytes());
@@ -133,7 +240,7 @@ impl CommandKeys {
     pub async fn end(&self, request: &Keyed, attempt: &Attempt, response: Option<&Response>) {
         let saved = response.map(saved);
         if let Some(saved) = &saved {
-            self.charge(request, RECORD_LEN_BYTES + request.key.len() + saved.body.len());
+            self.charge(request, saved.body.len());
         }
         for _ in 0..SAVES_MAX {
             let ended = match &saved {
@@ -146,7 +253,7 @@ impl CommandKeys {
             tokio::time::sleep(SAVE_PAUSE).await;
         }
         tracing::warn!(
-            keyspace = request.keyspace,
+            keyspace = request.keyspace.name(),
             "cannot save the response for an idempotency key"
         );
     }
@@ -174,16 +281,20 @@ fn saved(response: &Response) -> Saved {
 
 #[cfg(test)]
 mod tests {
-    use super::{BTreeMap, ErrorCode, Instant, PERIOD, QUOTA_LEN_BYTES, Usage, json_error, saved};
+    use super::{ErrorCode, Instant, Usage, json_error, saved};
 
     #[test]
-    fn each_user_has_a_quota_for_each_day() {
-        let start = Instant::now();
-        let mut usage = Usage { since: start, len_bytes: BTreeMap::new() };
-        assert!(usage.charge(start, "ann", QUOTA_LEN_BYTES - 1) && usage.charge(start, "ann", 1));
-        assert!(!usage.charge(start + PERIOD / 2, "ann", 0));
-        assert!(usage.charge(start + PERIOD / 2, "bob", 1));
-        assert!(usage.charge(start + PERIOD, "ann", 1));
+    fn records_are_measured_more_often_near_their_limit() {
+        let now = Instant::now();
+        let is_due = |measured_bytes, added_bytes| {
+            let mut usage = Usage { measured_bytes, added_bytes, due_at: now };
+            let is_due = usage.begin_measuring(now, 8_000);
+            assert!(!usage.begin_measuring(now, 8_000), "one request measures at a time");
+            is_due
+        };
+        assert!(!is_due(0, 999) && is_due(0, 1_000));
+        assert!(!is_due(7_200, 99) && is_due(7_200, 100));
+        assert!(is_due(8_000, 0), "records may have expired");
     }
 
     #[test]

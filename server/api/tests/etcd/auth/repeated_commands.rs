@@ -152,3 +152,23 @@ async fn a_waiting_command_ends_with_its_permission() {
     assert!(run(&guarded, &guarded.root, "pop", r#"["LPOP", "a"]"#).await.body.contains("secret"));
     guarded.close().await;
 }
+
+#[tokio::test]
+async fn the_records_count_for_the_quota_of_their_keyspace() {
+    const QUOTA_BYTES: usize = 1 << 20;
+    let keyspace = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"";
+    let guarded = Guarded::with(&format!("{keyspace}\nquota_bytes = {QUOTA_BYTES}"), TTL).await;
+    let body = r#"[["SETRANGE", "a", 10000, "x"], ["GET", "a"]]"#;
+    let mut statuses = Vec::new();
+    for number in 0..30 {
+        // All users share the quota.
+        let token = [&guarded.ann, &guarded.root][number % 2];
+        statuses.push(run(&guarded, token, &number.to_string(), body).await.status);
+    }
+    assert_eq!((statuses[10], statuses[28], statuses[29]), (200, 429, 429), "{statuses:?}");
+
+    let saved = records(&guarded).await.into_iter().map(|(key, value)| key.len() + value.len());
+    assert!(saved.sum::<usize>() < QUOTA_BYTES / 4 * 5);
+    assert_eq!(run(&guarded, &guarded.ann, "0", body).await.status, 200, "a repetition is free");
+    guarded.close().await;
+}
