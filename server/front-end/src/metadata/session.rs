@@ -25,6 +25,10 @@ pub const HEADER: &str = "quorate-session";
 const POSITION: u8 = 1;
 const UPDATES: u8 = 2;
 const CHECKSUM_LEN_BYTES: usize = 4;
+/// A longer token is refused before it is decoded.
+const TOKEN_LEN_MAX_BYTES: usize = 64 << 10;
+/// The most [entries](Seen::entries) that a session takes from tokens. Any single token has fewer.
+pub(crate) const ENTRIES_MAX: usize = 32 << 10;
 
 /// Why a token is invalid.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -32,6 +36,9 @@ pub enum BadToken {
     /// The format is wrong.
     #[error("this is not a session token: start a new session")]
     Malformed,
+    /// It is too long, alone or together with the earlier tokens of its connection.
+    #[error("the session token is too long: start a new session")]
+    TooLong,
     /// It belongs to another cluster.
     #[error("the session token belongs to another cluster: start a new session")]
     OtherCluster,
@@ -53,6 +60,10 @@ impl Seen {
         if token.is_empty() {
             return Ok(Seen::default());
         }
+        if token.len() > TOKEN_LEN_MAX_BYTES {
+            return Err(BadToken::TooLong);
+        }
+
         let bytes = BASE64.decode(token).map_err(|_| BadToken::Malformed)?;
         let (bytes, checksum) =
             bytes.split_last_chunk::<CHECKSUM_LEN_BYTES>().ok_or(BadToken::Malformed)?;
@@ -115,6 +126,12 @@ impl Seen {
             .expect("base64 has only characters that a header may have")
     }
 
+    /// The number of shards and replicas that it names, in keyspaces without a leader.
+    pub(crate) fn entries(&self) -> usize {
+        let versions = self.updates.values().flat_map(SeenUpdates::values);
+        versions.map(|version| 1 + version.len()).sum()
+    }
+
     /// Adds what another session has seen of one keyspace.
     pub fn add(&mut self, keyspace: GroupId, other: &Seen) {
         self.note_position(keyspace, other.position(keyspace));
@@ -158,7 +175,11 @@ impl Seen {
 /// Adds what was seen elsewhere.
 pub fn merge(seen: &mut SeenUpdates, others: &SeenUpdates) {
     for (shard, version) in others {
-        seen.entry(*shard).or_default().merge(version);
+        // A client chooses the entries. In sorted order, each one is appended and moves no others.
+        let known = seen.entry(*shard).or_default();
+        let mut entries: Vec<_> = known.iter().chain(version.iter()).collect();
+        entries.sort_unstable();
+        *known = entries.into_iter().collect();
     }
 }
 
@@ -195,6 +216,21 @@ mod tests {
         assert!(back.updates(quorate_types::GroupId(512)).is_some());
         assert_eq!(Seen::decode(b"", CLUSTER), Ok(Seen::default()));
         assert_eq!(Seen::decode(token.as_bytes(), ClusterId(1)), Err(BadToken::OtherCluster));
+    }
+
+    #[test]
+    fn a_long_token_is_refused() {
+        let token = |count| {
+            let replicas =
+                (1..=count).map(|incarnation| ReplicaId { node: NodeId(1), incarnation });
+            let version = replicas.map(|replica| (replica, 1)).collect();
+            let mut seen = Seen::default();
+            seen.note_updates(quorate_types::GroupId(512), &[(0, version)].into());
+            seen.token(CLUSTER)
+        };
+        let decoded = |count| Seen::decode(token(count).as_bytes(), CLUSTER);
+        assert_eq!(decoded(10_000).map(|seen| seen.entries()), Ok(10_001));
+        assert_eq!(decoded(50_000), Err(BadToken::TooLong));
     }
 
     #[test]

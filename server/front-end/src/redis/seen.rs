@@ -141,6 +141,12 @@ impl SeenKeyspaces {
         seen
     }
 
+    /// Whether the session can add what a token has seen. Otherwise, a client could make it grow
+    /// with one token after the other.
+    pub fn has_room_for(&self, seen: &Seen) -> bool {
+        self.resumed.entries() + seen.entries() <= session::ENTRIES_MAX
+    }
+
     /// The session continues another one, which has seen this.
     pub fn resume(&mut self, handle: &Handle, keyspaces: &[Keyspace], seen: &Seen) {
         self.has_token = true;
@@ -183,9 +189,26 @@ impl SeenKeyspaces {
 
 #[cfg(test)]
 mod tests {
-    use super::SeenKeyspaces;
+    use super::{Seen, SeenKeyspaces};
     use quorate_node::declaration::Level;
-    use quorate_types::LogIndex;
+    use quorate_types::{GroupId, LogIndex, VersionVector};
+
+    #[test]
+    fn tokens_cannot_make_a_session_grow_without_a_bound() {
+        let keyspace = GroupId(512);
+        let mut session = SeenKeyspaces::new(0);
+        let mut accepted = 0;
+        for first in (0..100).map(|number| 1_000 * number) {
+            let mut token = Seen::default();
+            let shards = (first..first + 1_000).map(|shard| (shard, VersionVector::new()));
+            token.note_updates(keyspace, &shards.collect());
+            if session.has_room_for(&token) {
+                session.resumed.add(keyspace, &token);
+                accepted += 1;
+            }
+        }
+        assert_eq!(accepted, 32);
+    }
 
     #[tokio::test]
     async fn only_a_session_with_a_token_can_be_ahead_of_a_node() {

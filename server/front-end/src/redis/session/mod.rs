@@ -15,7 +15,7 @@ use crate::access;
 use crate::access::{Identity, Principal, Proof};
 use crate::connections::Connection;
 use crate::failure::Failure;
-use crate::metadata::session::Seen;
+use crate::metadata::session::{BadToken, Seen};
 use crate::observe::audit;
 use crate::outcome::{self, Outcome};
 use crate::passwords::{Claim, PASSWORD_TIMEOUT};
@@ -745,7 +745,9 @@ impl Session for RedisSession {
     }
 
     fn resume(&mut self, token: &[u8]) -> Result<(), Reply> {
-        let seen = Seen::decode(token, self.store.handle.cluster_id());
+        let seen = Seen::decode(token, self.store.handle.cluster_id()).and_then(|seen| {
+            self.seen.has_room_for(&seen).then_some(seen).ok_or(BadToken::TooLong)
+        });
         self.resume_from(&seen.map_err(|bad| Reply::error(format!("ERR {bad}")))?);
         Ok(())
     }
