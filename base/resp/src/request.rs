@@ -201,6 +201,14 @@ impl RequestParser {
         self.buffer.len() + self.arguments.capacity() * size_of::<Range<usize>>()
     }
 
+    /// Frees all memory that no incomplete request needs.
+    pub fn shrink(&mut self) {
+        self.arguments.shrink_to_fit();
+        if self.buffer.is_empty() {
+            self.buffer = BytesMut::new();
+        }
+    }
+
     /// Copies bytes into the buffer.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);

@@ -36,6 +36,8 @@ const MAX_STREAMS: u32 = 1 << 16;
 const STREAM_WINDOW_LEN_BYTES: u32 = 2 << 20;
 /// The longest path and headers of HTTP/1.1. They are in memory before anybody has logged in.
 const HEAD_LEN_MAX_BYTES: usize = 80 << 10;
+/// The same for HTTP/2, where each stream of a connection has its own.
+const HEADER_LIST_LEN_MAX_BYTES: u32 = 16 << 10;
 const FRAME_LEN_BYTES: u32 = 64 << 10;
 /// A silent connection gets a keepalive ping after this time, as in etcd.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
@@ -130,7 +132,7 @@ async fn connection(
     permit: Connection,
 ) {
     permit.holder.set_address(socket.address.ip());
-    let server = server.at(&socket.address);
+    let address = socket.address.clone();
     let socket = match socket.into_stream() {
         Ok(socket) => socket,
         Err(error) => return tracing::debug!(%error, "a connection was lost immediately"),
@@ -153,19 +155,23 @@ async fn connection(
     let (stream, peer) = match handshakes {
         None => (Either::Left(socket), PeerIdentity(None)),
         Some(handshakes) => {
+            // In a box, the state of the handshake does not stay a part of this task.
+            let accept = Box::pin(async {
+                handshakes.accept(socket).await.map(|(stream, peer)| (Box::new(stream), peer))
+            });
             let shaken = tokio::select! {
-                shaken = handshakes.accept(socket) => shaken,
+                shaken = accept => shaken,
                 () = stopping.raised() => return,
                 () = closed.raised() => return,
             };
             match shaken {
-                Ok((stream, peer)) => (Either::Right(Box::new(stream)), peer),
+                Ok((stream, peer)) => (Either::Right(stream), peer),
                 Err(error) => return tracing::debug!(%error, "refused a connection"),
             }
         }
     };
 
-    let server = server.for_peer(&peer, permit);
+    let server = server.at(&address).for_peer(&peer, permit);
     server.fairly(serve_connection(server.clone(), stream, peer)).await;
 }
 
@@ -222,6 +228,7 @@ fn builder(executor: CallExecutor) -> Builder<CallExecutor> {
         .max_concurrent_streams(MAX_STREAMS)
         .initial_stream_window_size(STREAM_WINDOW_LEN_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_LEN_BYTES)
+        .max_header_list_size(HEADER_LIST_LEN_MAX_BYTES)
         .max_frame_size(FRAME_LEN_BYTES)
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);

@@ -11,6 +11,7 @@
 //! After an upgrade (WebSocket), the stream belongs to somebody else, and nothing is held back.
 
 use quorate_types::Lock;
+use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
@@ -18,8 +19,11 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const GATHERED_LEN_BYTES: usize = 32 << 10;
-/// An idle connection keeps a buffer of this size.
-const KEPT_LEN_BYTES: usize = 4 << 10;
+
+thread_local! {
+    /// An empty buffer. A connection has it only until its output is sent, so an idle one has none.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// A stream whose output can be collected. Clones share it.
 pub(crate) struct Gathered<S>(Arc<Mutex<Output<S>>>);
@@ -114,8 +118,10 @@ impl<S: AsyncWrite + Unpin> Output<S> {
             self.sent += sent;
         }
         self.sent = 0;
-        self.held.clear();
-        self.held.shrink_to(KEPT_LEN_BYTES);
+        if self.held.capacity() > 0 {
+            self.held.clear();
+            SPARE.set(std::mem::take(&mut self.held));
+        }
         Pin::new(&mut self.stream).poll_flush(context)
     }
 }
@@ -148,6 +154,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
         let mut output = self.0.hold();
         let len_bytes = slices.iter().map(|slice| slice.len()).sum::<usize>();
         if output.is_gathering && output.held.len() + len_bytes <= GATHERED_LEN_BYTES {
+            if output.held.capacity() == 0 {
+                output.held = SPARE.take();
+            }
             slices.iter().for_each(|slice| output.held.extend_from_slice(slice));
             return Poll::Ready(Ok(len_bytes));
         }

@@ -17,6 +17,7 @@
 
 mod accounts;
 mod acl;
+mod activity;
 mod busy_time;
 mod client_memory;
 mod clients;

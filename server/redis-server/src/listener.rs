@@ -13,7 +13,7 @@ use crate::threads::Threads;
 use quorate_tls::{Accepted, ClientListener, HandshakeError, NewConnection};
 use std::collections::BTreeMap;
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -177,9 +177,15 @@ fn admit<S: Store>(
         connected.holder.assign(Owner::Anonymous, clients_max);
     }
 
+    // The memory of the handshake is freed when it ends.
+    let id = connected.id;
+    let opening = Box::pin(open(new, store, state));
     let task = Box::pin(async move {
-        let id = state.connected().id;
-        if let Err(error) = serve_connection(new, store, state).await {
+        let served = async move {
+            let serving = opening.await?;
+            serving.await.map_err(HandshakeError::from)
+        };
+        if let Err(error) = served.await {
             tracing::debug!(client = id, %error, "a connection ended");
         }
     });
@@ -189,12 +195,15 @@ fn admit<S: Store>(
     Ok(())
 }
 
-/// Serves a client until its connection ends, starting with the TLS handshake.
-async fn serve_connection<S: Store>(
+/// Serves a client until its connection ends.
+type Serving = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
+
+/// Does the TLS handshake, if the port has TLS.
+async fn open<S: Store>(
     new: NewConnection,
     store: S,
     state: ConnectionState,
-) -> Result<(), HandshakeError> {
+) -> Result<Serving, HandshakeError> {
     // As in Redis, a Unix socket has no TLS.
     let acceptor = state.port.config.tls.clone().filter(|_| new.is_tcp());
     let stream = new.into_stream()?;
@@ -202,11 +211,11 @@ async fn serve_connection<S: Store>(
     let mut client =
         Client { id: connected.id, address: connected.address.clone(), certificate_name: None };
     let Some(acceptor) = acceptor else {
-        return Ok(Connection::new(stream, store, client, state).serve().await?);
+        return Ok(Box::pin(Box::new(Connection::new(stream, store, client, state)).serve()));
     };
     let Accepted { stream, peer } = acceptor.accept(stream, HANDSHAKE_TIMEOUT).await?;
     stream.get_ref().0.acknowledge();
     client.certificate_name =
         peer.and_then(|peer| peer.common_name).filter(|name| !name.is_empty());
-    Ok(Connection::new(stream, store, client, state).serve().await?)
+    Ok(Box::pin(Box::new(Connection::new(stream, store, client, state)).serve()))
 }

@@ -10,6 +10,12 @@ use bytes::Bytes;
 use quorate_redis_data::pubsub::Kind;
 use quorate_resp::Reply;
 
+/// The limit for the arguments of a command that carries no data. Their parsers need not be fast
+/// for long input.
+const OPTIONS_LEN_MAX_BYTES: usize = 128 << 10;
+/// What an argument counts in addition to its length, about as on the wire.
+const ARGUMENT_LEN_BYTES: usize = 8;
+
 /// The flags in `COMMAND INFO`, one bit each.
 pub(crate) mod flag {
     pub(crate) const ADMIN: u16 = 1;
@@ -115,6 +121,36 @@ impl ServerCommand {
     pub(crate) fn takes(&self, count: usize) -> bool {
         let arity = usize::from(self.arity.unsigned_abs());
         if self.arity < 0 { count >= arity } else { count == arity }
+    }
+
+    /// Whether its arguments are keys, channels or messages. Only the limits of the port apply to
+    /// these.
+    fn carries_data(&self) -> bool {
+        let names = [
+            "echo",
+            "ping",
+            "cluster|keyslot",
+            "command|getkeys",
+            "pubsub|numsub",
+            "pubsub|shardnumsub",
+        ];
+        matches!(
+            self.run,
+            Run::Publish(_) | Run::Subscribe(_) | Run::Unsubscribe(_) | Run::Step(Step::Watch)
+        ) || names.contains(&self.name)
+    }
+
+    /// The error, if the arguments are too long to be parsed.
+    pub(crate) fn refuse_if_long(&self, arguments: &[Bytes]) -> Option<Reply> {
+        let len_bytes: usize =
+            arguments.iter().map(|argument| ARGUMENT_LEN_BYTES + argument.len()).sum();
+        (len_bytes > OPTIONS_LEN_MAX_BYTES && !self.carries_data()).then(|| {
+            Reply::error(format!(
+                "ERR nothing was done: the arguments of '{}' are longer than {} KiB",
+                self.name,
+                OPTIONS_LEN_MAX_BYTES >> 10
+            ))
+        })
     }
 
     /// Whether a client can use it before authentication.

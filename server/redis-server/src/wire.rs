@@ -2,7 +2,7 @@
 //!
 //! **Problem.** A request costs little more than the system calls that receive it and send the
 //! reply. **Idea.** One read receives all waiting requests, and one write sends all their replies.
-//! Buffers grow with the traffic, and an idle connection uses almost no memory.
+//! Buffers grow with the traffic, and an [idle](crate::activity) connection has none.
 //!
 //! A client may send many requests before it reads any reply. If the replies then fill the
 //! network's buffers, both sides would wait for each other. So input is read even while output
@@ -11,6 +11,7 @@
 //! **Invariant:** at most [`BufferLimits::ahead_len_bytes`] are read ahead, plus one incomplete
 //! request.
 
+use crate::activity::Activity;
 use crate::client_memory::MemoryGuard;
 use quorate_resp::RequestParser;
 use std::future::poll_fn;
@@ -25,7 +26,7 @@ const READ_LEN_MIN_BYTES: usize = 2 << 10;
 const READ_LEN_MAX_BYTES: usize = 64 << 10;
 /// A long argument gets a buffer of this size first, and more only as it arrives.
 const ARGUMENT_BUFFER_LEN_BYTES: usize = 1 << 20;
-/// A larger buffer is freed when it is empty.
+/// Even a busy connection frees a larger buffer when it is empty.
 const KEPT_LEN_MAX_BYTES: usize = 8 << 10;
 
 /// The memory limits of a client.
@@ -47,6 +48,23 @@ impl BufferLimits {
         BufferLimits { ahead_len_bytes: 16 << 10, output_len_bytes: 16 << 10 };
 }
 
+/// How a wait for input has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Filled {
+    Input,
+    /// There is no input now, and the connection is not busy.
+    Idle,
+    /// There will be no more input.
+    End,
+}
+
+/// What a wait for input does when the connection is not busy. It frees the buffers in any case.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum WhenIdle {
+    Wait,
+    Return,
+}
+
 /// A connection with buffers for both directions.
 pub(crate) struct Wire<T> {
     stream: T,
@@ -56,6 +74,7 @@ pub(crate) struct Wire<T> {
     /// How much of the output was sent.
     written: usize,
     read_len_bytes: usize,
+    activity: Activity,
     /// Whether the client has closed its side.
     has_ended: bool,
     pub(crate) buffer_limits: BufferLimits,
@@ -79,6 +98,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
             output: Vec::new(),
             written: 0,
             read_len_bytes: READ_LEN_MIN_BYTES,
+            activity: Activity::new(),
             has_ended: false,
             buffer_limits: BufferLimits::UNAUTHENTICATED,
             beside_len_bytes: 0,
@@ -103,14 +123,22 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
         self.held.set(beside + self.input.memory_bytes() + self.output.len())
     }
 
-    /// Waits for more input. False if there will be none.
-    pub(crate) async fn fill(&mut self) -> io::Result<bool> {
+    /// Waits for more input.
+    pub(crate) async fn fill(&mut self, when_idle: WhenIdle) -> io::Result<Filled> {
         poll_fn(|context| {
-            let filled = self.poll_fill(context);
-            if filled.is_pending() {
-                self.give_back();
+            if let Poll::Ready(has_input) = self.poll_fill(context)? {
+                return Poll::Ready(Ok(if has_input { Filled::Input } else { Filled::End }));
             }
-            filled
+
+            self.give_back();
+            if self.activity.is_busy(context) {
+                return Poll::Pending;
+            }
+            self.free_buffers();
+            match when_idle {
+                WhenIdle::Wait => Poll::Pending,
+                WhenIdle::Return => Poll::Ready(Ok(Filled::Idle)),
+            }
         })
         .await
     }
@@ -204,7 +232,14 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
         Poll::Pending
     }
 
-    /// Frees large buffers while the connection is idle.
+    /// Frees all buffers, except for an incomplete request.
+    fn free_buffers(&mut self) {
+        self.input.shrink();
+        self.output.shrink_to_fit();
+        self.read_len_bytes = READ_LEN_MIN_BYTES;
+    }
+
+    /// Frees large buffers while the connection waits for input.
     fn give_back(&mut self) {
         let input = self.input.buffer();
         // The rest of a buffer keeps all of it alive, however little capacity it shows.

@@ -27,7 +27,7 @@ use crate::store::{Client, Session, Store};
 use crate::table::{self, Found};
 use crate::transaction::{Queued, Transaction};
 use crate::visible_topics::VisibleTopics;
-use crate::wire::{BufferLimits, Wire};
+use crate::wire::{BufferLimits, Filled, WhenIdle, Wire};
 use bytes::Bytes;
 use quorate_redis_data::{Command, Request, ResourceLimit, Response, Spec, Watched, slot};
 use quorate_resp::{Reply, RequestLimits, RequestParser};
@@ -129,7 +129,19 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     ///
     /// # Errors
     /// Errors of the connection.
-    pub(crate) async fn serve(mut self) -> io::Result<()> {
+    pub(crate) async fn serve(mut self: Box<Self>) -> io::Result<()> {
+        // The future for requests is several times as large as the connection, so it exists only
+        // while the connection is busy.
+        while !self.state.is_closing && self.listen(WhenIdle::Wait).await? == Filled::Input {
+            Box::pin(self.serve_while_busy()).await?;
+            self.batch.shrink_to_fit();
+            self.specs = Vec::new();
+        }
+        self.wire.close().await
+    }
+
+    /// Executes requests until the connection is idle or must be closed.
+    async fn serve_while_busy(&mut self) -> io::Result<()> {
         while !self.state.is_closing {
             let buffered = self.wire.input.buffer().len();
             match self.wire.input.next_request() {
@@ -164,8 +176,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                     if self.wire.received_len_bytes > received_len_bytes {
                         continue;
                     }
-                    if !self.listen().await? {
-                        break;
+                    match self.listen(WhenIdle::Return).await? {
+                        Filled::Input => {}
+                        Filled::Idle => break,
+                        Filled::End => self.state.is_closing = true,
                     }
                 }
                 Err(long) if long.is_skipped() => self.refuse(&long.reply()).await?,
@@ -180,26 +194,25 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 }
             }
         }
-
-        self.wire.close().await
+        Ok(())
     }
 
-    /// Waits for the next request. False if there will be none.
-    async fn listen(&mut self) -> io::Result<bool> {
+    /// Waits for the next request.
+    async fn listen(&mut self, when_idle: WhenIdle) -> io::Result<Filled> {
         if let Some(transaction) = &mut self.transaction {
             transaction.detach();
         }
         self.wire.keep_beside(self.transaction.as_ref().map_or(0, Transaction::memory_bytes));
         self.state.connected().set_idle(true);
         if self.state.connected().is_ending() {
-            return Ok(false);
+            return Ok(Filled::End);
         }
 
-        let has_more = self.fill().await;
+        let filled = self.fill(when_idle).await;
         self.state.connected().set_idle(false);
         self.read_clock();
         self.is_now_fresh = true;
-        has_more
+        filled
     }
 
     fn read_clock(&mut self) -> Instant {
@@ -348,7 +361,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
             return self.refuse_own(&request[0], &denial).await;
         }
-        if let Some(refusal) = self.refuse_if_subscribed(command.name) {
+        if let Some(refusal) =
+            self.refuse_if_subscribed(command.name).or_else(|| command.refuse_if_long(&request))
+        {
             return self.refuse(&refusal).await;
         }
 

@@ -8,7 +8,7 @@ use crate::failure::CommandFailure;
 use crate::mailbox::Mailbox;
 use crate::state::ReplyMode;
 use crate::store::{Session, Store};
-use crate::wire::Wire;
+use crate::wire::{Filled, WhenIdle, Wire};
 use bytes::Bytes;
 use quorate_redis_data::pubsub::{
     CHANNEL_RESERVED, Kind, Message, SENTINEL_CHANNEL, Subscriber, Topic,
@@ -75,18 +75,20 @@ pub(super) async fn ended<S: Store, T: AsyncRead + AsyncWrite + Unpin>(
 }
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
-    /// Waits for more input, and sends published messages until then. False if there will be none.
-    pub(super) async fn fill(&mut self) -> io::Result<bool> {
+    /// Waits for more input, and sends published messages until then.
+    pub(super) async fn fill(&mut self, when_idle: WhenIdle) -> io::Result<Filled> {
         loop {
-            let Some(subscriptions) = &self.subscriptions else { return self.wire.fill().await };
+            let Some(subscriptions) = &self.subscriptions else {
+                return self.wire.fill(when_idle).await;
+            };
             tokio::select! {
-                has_more = self.wire.fill() => return has_more,
+                filled = self.wire.fill(when_idle) => return filled,
                 () = subscriptions.mailbox.filled() => {}
             }
             self.read_clock();
             self.collect_some(TOGETHER_LEN_BYTES);
             if self.state.is_closing {
-                return Ok(false);
+                return Ok(Filled::End);
             }
             self.wire.flush().await?;
         }

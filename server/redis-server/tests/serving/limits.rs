@@ -26,6 +26,23 @@ fn clients() {
 }
 
 #[test]
+fn only_commands_with_data_can_be_long() {
+    let server = Server::open();
+    let mut client = server.connect();
+    let long = "x".repeat(129 << 10);
+    let argument = format!("${}\r\n{long}\r\n", long.len());
+    let refusal = |name| {
+        format!("-ERR nothing was done: the arguments of '{name}' are longer than 128 KiB\r\n")
+    };
+
+    client.check(&format!("*2\r\n$7\r\nSESSION\r\n{argument}"), &refusal("session"));
+    let empty = "$0\r\n\r\n".repeat(20_000);
+    client
+        .check(&format!("*20002\r\n$6\r\nCONFIG\r\n$3\r\nGET\r\n{empty}"), &refusal("config|get"));
+    client.check(&format!("*2\r\n$4\r\nECHO\r\n{argument}"), &argument);
+}
+
+#[test]
 fn requests() {
     let limits = RequestLimits { argument_len_max_bytes: 9, ..RequestLimits::default() };
     let server = Server::start(Config { limits, ..Config::default() }, None);
