@@ -242,6 +242,7 @@ impl Cluster {
                     term: last.term,
                     responded: Vec::new(),
                     clock_offset_ns: 0,
+                    steps: 0,
                 };
                 self.schedule(Duration::ZERO, id, &applied);
             }

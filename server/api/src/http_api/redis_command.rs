@@ -9,7 +9,9 @@ use quorate_front_end::server::Server;
 use quorate_front_end::session::{self, Seen};
 use quorate_front_end::staleness;
 use quorate_http::{ErrorCode, JSON, Parameter, Response, Values, json_error, response};
-use quorate_redis_server::{ReplyCode, Session};
+use quorate_redis_server::{CommandFailure, ReplyCode, Session};
+use quorate_resp::Reply;
+use quorate_types::RequestFailure;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::io;
@@ -144,6 +146,7 @@ pub(super) fn code_of(text: &[u8]) -> ErrorCode {
         Redis::SessionLost => ErrorCode::SessionLost,
         Redis::WrongType => ErrorCode::WrongType,
         Redis::NoPermission => ErrorCode::PermissionDenied,
+        Redis::TryAgain if is_overloaded(text) => ErrorCode::Overloaded,
         Redis::ClusterDown | Redis::Loading | Redis::TryAgain | Redis::Misconfigured => {
             ErrorCode::Unavailable
         }
@@ -152,6 +155,12 @@ pub(super) fn code_of(text: &[u8]) -> ErrorCode {
         Redis::OutOfMemory => ErrorCode::OutOfSpace,
         _ => ErrorCode::CommandFailed,
     }
+}
+
+/// Several causes share the code `TRYAGAIN`.
+fn is_overloaded(text: &[u8]) -> bool {
+    let overloaded = CommandFailure::from(RequestFailure::Overloaded).reply();
+    matches!(overloaded, Reply::Error(known) if known == text)
 }
 
 /// A string. It is encoded unless it is text.

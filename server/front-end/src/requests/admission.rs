@@ -11,6 +11,9 @@
 //! A call uses the keyspace in its metadata, or else the home of its user, or else the default
 //! keyspace.
 //!
+//! While costly calls keep the thread busy, calls that use keys wait in line, and are refused if
+//! they keep waiting too long (ADR 76).
+//!
 //! **Source.** etcd's `AuthInfoFromCtx`. The table covers the unguarded methods in etcd's advisory
 //! CVE-2026-33413.
 
@@ -74,6 +77,7 @@ pub(crate) async fn authorize(
 
     call.read_level(&request.headers)?;
     call.await_leader().await?;
+    call.queued = call.await_turn().await?;
     call.check_quotas().await?;
     Ok(call)
 }

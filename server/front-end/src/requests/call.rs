@@ -26,7 +26,7 @@ use http::{HeaderMap, HeaderValue};
 use prost::Message;
 use quorate_driver::{
     AuditEvent, AuditKind, Freshness, Keyspace, RequestFailure, RequestOptions, counted_if,
-    is_counted,
+    is_counted, note_steps,
 };
 use quorate_kv::{
     Auth, By, Command, Cost, Envelope, KeyRange, Need, Operation, Outcome, ReadError, Refusal,
@@ -38,6 +38,8 @@ use quorate_node::declaration::{Data, Level};
 use quorate_proto::etcdserverpb::ResponseHeader;
 use quorate_redis_data::rdb::Flavor;
 use quorate_types::{Bytes, Lock, LogIndex, Revision, SessionId};
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -54,6 +56,13 @@ const FIRST_RESPONSE_LEN_BYTES: u64 = 16 << 10;
 const FIRST_WRITTEN_LEN_BYTES: u64 = 4 << 20;
 /// How often a write is measured, if its data keeps growing.
 const MEASUREMENTS_MAX: usize = 3;
+/// Shorter reads and writes do not count for the turn of their keyspace. Refusing one of them
+/// would cost about as much as executing it.
+const COSTLY_READ: Duration = Duration::from_micros(250);
+const COSTLY_WRITE_LEN_BYTES: usize = 2 << 10;
+/// The time of a [step](note_steps), and how much of a request is decoded in it.
+const STEP_NS: u64 = 100;
+const STEP_LEN_BYTES: usize = 8;
 
 pub(crate) struct Rpc {
     pub server: Arc<Server>,
@@ -78,6 +87,8 @@ pub(crate) struct Rpc {
     /// A snapshot of Redis data is for Valkey if it has the metadata `quorate-for-valkey`.
     pub(crate) flavor: Flavor,
     started: Instant,
+    /// How long it has waited at the gate for the work of others.
+    pub(crate) queued: Duration,
     /// The level of the call's reads.
     level: Level,
     /// The maximum staleness that the client requests for its reads.
@@ -159,6 +170,7 @@ impl Rpc {
             flavor: if is_for_valkey { Flavor::Valkey } else { Flavor::Redis },
             member_option: member_option.and_then(|value| MemberOption::parse(value.as_bytes())),
             started,
+            queued: Duration::ZERO,
             level: Level::Linearizable,
             max_staleness: max_staleness.filter(|_| !method.is_about_cluster()),
             session,
@@ -210,6 +222,25 @@ impl Rpc {
 
     pub(crate) fn keyspace(&self) -> &Keyspace {
         self.redis_keyspace.as_ref().unwrap_or(&self.served.keyspace)
+    }
+
+    /// Waits until this thread has time for a call that uses keys. Returns how long the call has
+    /// waited for turns in all. Other calls never wait, so health checks, leases and the calls of
+    /// operators work under overload.
+    ///
+    /// # Errors
+    /// The thread is overloaded, or the client's deadline has passed. Nothing was done.
+    pub(crate) async fn await_turn(&self) -> Result<Duration, CallError> {
+        if !matches!(self.method, Method::Put | Method::Range | Method::DeleteRange | Method::Txn) {
+            return Ok(self.queued);
+        }
+
+        let turn = self.served.keyspace.await_turn(self.queued).await;
+        let queued = turn.map_err(|failure| self.failed(failure))?;
+        if queued > self.queued && self.deadline().is_some_and(|at| at <= Instant::now()) {
+            return Err(self.failed(RequestFailure::NotApplied));
+        }
+        Ok(queued)
     }
 
     /// Counts the call and its connection for the quotas of its keyspace.
@@ -414,6 +445,9 @@ impl Rpc {
         if self.request_len_bytes > self.server.options.max_request_len_bytes {
             return Err(error::refusal(Refusal::TooLarge));
         }
+        if self.request_len_bytes >= COSTLY_WRITE_LEN_BYTES {
+            note_steps((self.request_len_bytes / STEP_LEN_BYTES) as u64);
+        }
 
         let session = match self.numbered {
             None => None,
@@ -585,12 +619,25 @@ impl Rpc {
         MemoryWaiter { server: &self.server, timeout: self.timeout() }
     }
 
-    /// Responds as soon as there is memory for the response.
+    /// Responds as soon as this thread has time for the read, and there is memory for the response.
     pub(crate) async fn respond(
         &self,
         reading: impl Reading<Output = Reply>,
     ) -> Result<Reply, CallError> {
-        let (reply, permit) = self.memory_waiter().read(reading).await?;
+        // Reads that have passed the gate one by one get their view together.
+        self.await_turn().await?;
+
+        let mut read = pin!(self.memory_waiter().read(reading));
+        let measured = poll_fn(|context| {
+            let began = Instant::now();
+            let polled = read.as_mut().poll(context);
+            let took = began.elapsed();
+            if took >= COSTLY_READ {
+                note_steps(took.as_nanos() as u64 / STEP_NS);
+            }
+            polled
+        });
+        let (reply, permit) = measured.await?;
         Ok(Reply { permit: Some(permit), ..reply })
     }
 

@@ -86,6 +86,8 @@ pub struct Committed {
     pub view: Arc<View>,
     /// The changes since the last commit, in order.
     pub events: Vec<Event>,
+    /// About the number of rows that the entries since the last commit have read.
+    pub steps: u64,
 }
 
 /// The key-value state machine. After any [`TableError`], it must be dropped. Everything that it
@@ -99,6 +101,8 @@ pub struct Kv {
     merge: MergeState,
     configuration: Bytes,
     view: Arc<View>,
+    /// The [steps](Cost::steps) of the entries since the last commit.
+    pending_steps: u64,
 }
 
 impl fmt::Debug for Kv {
@@ -138,7 +142,18 @@ impl Kv {
             Indexes { leases, alarms, members, auth, revision_times, count_cache, awaits_floor };
         let configuration = meta::configuration(rows)?;
         let view = Arc::new(View::new(&store, indexes.clone(), configuration.clone()));
-        Ok(Kv { store, options, indexes, sessions, fence, merge, configuration, view })
+        let pending_steps = 0;
+        Ok(Kv {
+            store,
+            options,
+            indexes,
+            sessions,
+            fence,
+            merge,
+            configuration,
+            view,
+            pending_steps,
+        })
     }
 
     /// Applies the log entry at `index`. Later entries see its changes at once, readers after
@@ -208,7 +223,11 @@ impl Kv {
             revision_floor::set(&mut self.store, unix_ms);
         }
 
-        match self.apply_envelope(envelope, is_awaited) {
+        let meter = Meter::of_entry(envelope.budget.unwrap_or(Cost::ANY));
+        let execution = Execution { meter, is_awaited, is_in_session: envelope.session.is_some() };
+        let applied = self.apply_envelope(envelope, &execution);
+        self.pending_steps += execution.meter.used().steps;
+        match applied {
             Ok((outcome, revision)) => Ok(Applied { outcome: Ok(outcome), revision }),
             // A refusal is the same on all replicas, so it is the result of the entry.
             Err(ReadError::Refused(refusal)) => {
@@ -222,12 +241,10 @@ impl Kv {
     fn apply_envelope(
         &mut self,
         envelope: &Envelope,
-        is_awaited: bool,
+        execution: &Execution,
     ) -> Result<(Outcome, Revision), ReadError> {
         let user = authorize(&self.indexes.auth, &self.store.rows, envelope)?;
 
-        let meter = Meter::of_entry(envelope.budget.unwrap_or(Cost::ANY));
-        let execution = &Execution { meter, is_awaited, is_in_session: envelope.session.is_some() };
         let Some(write) = envelope.session else {
             return Ok((self.apply_command(envelope, user, execution)?, self.revision()));
         };
@@ -441,12 +458,13 @@ impl Kv {
     /// # Errors
     /// [`TableError`]; nothing of the batch is visible, and the machine must be dropped.
     pub fn commit(&mut self) -> Result<Committed, TableError> {
+        let steps = std::mem::take(&mut self.pending_steps);
         let Some(events) = self.store.commit(self.view.meta())? else {
-            return Ok(Committed { view: self.view(), events: Vec::new() });
+            return Ok(Committed { view: self.view(), events: Vec::new(), steps });
         };
 
         self.view =
             Arc::new(View::new(&self.store, self.indexes.clone(), self.configuration.clone()));
-        Ok(Committed { view: self.view(), events })
+        Ok(Committed { view: self.view(), events, steps })
     }
 }

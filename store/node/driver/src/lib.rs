@@ -94,6 +94,7 @@ pub use runtime::notifications_file::restore_notifications;
 pub use runtime::pubsub::PubSub;
 pub use runtime::shard_handle::ShardHandle;
 pub use runtime::shared::NodeFailure;
+pub use runtime::turns::note_steps;
 pub use start_error::StartError;
 pub use startup::open::restore;
 pub use startup::open::{allow_move, fork};

@@ -82,6 +82,8 @@ pub enum Input {
         writes: Vec<WriteRequest>,
         reads: Vec<ReadRequest>,
     },
+    /// The client of a write has left. The write is dropped if it still waits for its turn.
+    Abandoned { group: GroupId, sequence: u64 },
     /// The log is on disk up to this write.
     Persisted { group: GroupId, write: WriteId },
     /// The log can no longer be written.
@@ -101,6 +103,9 @@ pub enum Input {
         responded: Vec<u64>,
         /// Log time minus this node's time, in ns.
         clock_offset_ns: i64,
+        /// The work for these entries, in rows that are read. Only a machine for etcd keys reports
+        /// it.
+        steps: u64,
     },
     /// The machine has calculated its state hash.
     Checkpoint {
@@ -178,6 +183,7 @@ impl Input {
             | Input::Requests { group, .. }
             | Input::Redis { group, .. }
             | Input::Wait { group, .. }
+            | Input::Abandoned { group, .. }
             | Input::Persisted { group, .. }
             | Input::InformRemoved { group, .. }
             | Input::MachineFailed { group }

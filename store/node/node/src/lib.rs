@@ -76,6 +76,7 @@ pub use messages::redis_messages::{
     ForwardedRequest, Origin, Quorum, RedisMessage, RedisRequest, RedisResponse, ToGroup, ToMachine,
 };
 pub use messages::worker::{Claim, Heartbeat, ReadRound, Topic, WorkerId, WorkerMessage};
+pub use overload::Overload;
 pub use quorate_consensus::raft::CatchUp;
 pub use quorate_redis_data::PAGE_TABLES;
 pub use replica::status::ReplicaStatus;

@@ -6,6 +6,9 @@
 //! **Idea:** a long wait is accepted during a burst. If it lasts, the requests that have waited too
 //! long are refused. That costs nearly nothing, so the others get the whole capacity, in time.
 //!
+//! Each queue in which requests wait for the processor uses this rule, whatever their protocol
+//! (ADR 76).
+//!
 //! Source: Nichols and Jacobson, *Controlling Queue Delay* (2012).
 
 use quorate_types::Time;
@@ -16,8 +19,9 @@ const WAIT_MAX: Duration = Duration::from_millis(400);
 /// How long waits may exceed that.
 const BURST: Duration = Duration::from_secs(1);
 
+/// Decides about the requests of one queue.
 #[derive(Default)]
-pub(crate) struct Overload {
+pub struct Overload {
     /// When a request first waited too long, and when one last did.
     late: Option<(Time, Time)>,
 }

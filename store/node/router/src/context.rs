@@ -351,6 +351,16 @@ impl Context<'_> {
         self.round.is_enough = Some(is_enough);
     }
 
+    /// Lets the leaders skip the requests of this round that they have not begun.
+    pub fn cancel_round(&mut self) {
+        if self.shards().have_leaders {
+            let Round { calls, next_id, .. } = &*self.round;
+            let ids = (next_id - calls.len() as u64..).zip(calls);
+            let open = ids.filter(|(_, call)| call.is_pending);
+            self.out.extend(open.map(|(id, _)| Effect::Cancel(CallId(id))));
+        }
+    }
+
     /// Lets this round last at least this long.
     pub fn pause(&mut self, duration: Duration) {
         self.round.paused_until = Some(self.now + duration);

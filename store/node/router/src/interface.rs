@@ -164,7 +164,7 @@ pub enum Input {
 pub enum Effect {
     /// Send a request to a shard, and return its response or failure.
     Send(ShardCall),
-    /// Cancel a blocking command. It gets a response nevertheless.
+    /// Cancel a request that still waits. It gets a response nevertheless.
     Cancel(CallId),
     /// Publish these messages.
     Publish(Vec<Message>),

@@ -107,6 +107,10 @@ impl Router {
                 // A job continues without its client only to put back an element that it has taken.
                 let continues = match running {
                     Some(Job::Blocking(blocking)) => blocking.disconnect(context),
+                    Some(Job::Single { .. }) => {
+                        context.cancel_round();
+                        false
+                    }
                     running => matches!(running, Some(Job::Requeue(_))),
                 };
                 if !continues {

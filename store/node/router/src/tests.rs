@@ -542,6 +542,14 @@ fn after_a_conflict_the_keys_are_locked_in_the_order_of_their_shards() {
 }
 
 #[test]
+fn the_request_of_a_client_that_has_left_is_canceled() {
+    let mut test = Test::pipeline(SHARDED, "incr foo");
+    test.step(Input::Disconnect);
+    assert!(matches!(test.effects.pop(), Some(Effect::Cancel(CallId(0)))));
+    assert!(test.router.is_idle());
+}
+
+#[test]
 fn an_element_moves_without_its_collection() {
     let none = Reply::Integer(0);
     let one = Reply::Integer(1);

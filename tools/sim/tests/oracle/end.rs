@@ -35,6 +35,7 @@ fn lead(oracle: &mut Oracle) -> (ShardWorker, Kv) {
                         term,
                         responded: vec![],
                         clock_offset_ns: 0,
+                        steps: 0,
                     };
                     inputs.push(applied);
                     oracle.on_published(Time(S), ONE, &kv.commit().expect("memory").view);

@@ -6,10 +6,11 @@ use crate::runtime::handle::{Handle, HandleInner};
 use crate::runtime::inbox::Event;
 use crate::runtime::registry::Hosted;
 use crate::runtime::shard_handle::ShardHandle;
+use crate::runtime::turns;
 use crate::runtime::waiters::Completion;
 use quorate_kv::{Envelope, Quota, Refusal, View};
 use quorate_node::declaration::{Data, Durability, Level};
-use quorate_node::{ReadRequest, ServingState, WriteRequest, WriteResult};
+use quorate_node::{Input, ReadRequest, ServingState, WriteRequest, WriteResult};
 use quorate_trace::Span;
 use quorate_types::{GroupId, LogIndex, ProposalId, RequestFailure, Time, TraceContext};
 use std::sync::Arc;
@@ -57,6 +58,20 @@ pub enum Freshness {
     Session(LogIndex),
     /// Any state of this node.
     Local,
+}
+
+/// A write whose caller waits. If this is dropped, the shard learns that the caller has left.
+struct AwaitedWrite<'a> {
+    shard: &'a ShardHandle,
+    sequence: u64,
+}
+
+impl Drop for AwaitedWrite<'_> {
+    fn drop(&mut self) {
+        let input = Input::Abandoned { group: self.shard.group.id, sequence: self.sequence };
+        // If the queue is full, the write is executed. Its outcome is unknown either way.
+        let _ = self.shard.inbox.request(Event::Input(input));
+    }
 }
 
 impl Keyspace {
@@ -244,8 +259,29 @@ impl Keyspace {
         ServingState { has_diverged: shard.diverged().is_some(), is_deleted: self.is_deleted() }
     }
 
+    /// Waits while other requests have used up the time of this keyspace on the current thread.
+    /// [`note_steps`](crate::note_steps) reports their work. `waited` is how long the request has
+    /// waited for earlier turns. Returns it with this wait.
+    ///
+    /// # Errors
+    /// [`RequestFailure::Overloaded`] if requests keep waiting too long.
+    pub async fn await_turn(&self, waited: Duration) -> Result<Duration, RequestFailure> {
+        let arrived_at = Instant::now();
+        if !turns::must_wait(self.id(), arrived_at) {
+            return Ok(waited);
+        }
+
+        let now = Box::pin(turns::wait(self.id(), arrived_at)).await;
+        let waited = waited + now.saturating_duration_since(arrived_at);
+        if turns::is_overloaded(self.id(), now, self.node.clock.at(now), waited) {
+            return Err(RequestFailure::Overloaded);
+        }
+        Ok(waited)
+    }
+
     /// Executes an etcd command at most once, and waits for the outcome. The command must have
-    /// passed [`quorate_kv::validate`]. The node sets the id and the trace of the envelope.
+    /// passed [`quorate_kv::validate`]. The node sets the id and the trace of the envelope. If the
+    /// future is dropped, the command may or may not be executed.
     ///
     /// # Errors
     /// [`RequestFailure`], which says whether the command may have been executed.
@@ -305,7 +341,11 @@ impl Keyspace {
         let write = WriteRequest { envelope, deadline, require_leader: options.require_leader };
         shard.inbox.request(Event::Write(shard.group.id, write, self.node.clock.now()))?;
 
-        match self.wait(completion, deadline).await? {
+        let awaited = AwaitedWrite { shard, sequence: waiting.sequence };
+        let completion = self.wait(completion, deadline).await;
+        std::mem::forget(awaited);
+
+        match completion? {
             Completion::Write(response) => {
                 self.serving_state(shard).check_shard_response()?;
                 match response.outcome {

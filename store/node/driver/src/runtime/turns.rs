@@ -1,14 +1,15 @@
-//! Shares the thread of Redis connections among their keyspaces.
+//! Shares the thread of connections among their keyspaces, for all protocols.
 //!
 //! **Problem:** a connection executes its own requests, and an event loop runs all tasks that are
 //! ready before it looks at its sockets. So the client of a quiet keyspace would wait for the whole
 //! backlog of a flooded one.
 //!
 //! **Idea:** a keyspace has a short *turn*. After it, its connections wait in line, until the loop
-//! has served the others.
+//! has served the others. Requests that keep waiting too long in this line are refused.
 
 use crate::runtime::actors;
-use quorate_types::GroupId;
+use quorate_node::Overload;
+use quorate_types::{GroupId, Time};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,6 +26,7 @@ struct Turn {
     /// Its connections get the lock in the order of their arrival. `None` until a turn was too
     /// short.
     line: Option<Arc<Mutex<()>>>,
+    overload: Overload,
 }
 
 thread_local! {
@@ -39,7 +41,8 @@ fn with_turn<T>(keyspace: GroupId, now: Instant, work: impl FnOnce(&mut Turn) ->
         let position =
             turns.iter().position(|turn| turn.keyspace == keyspace).unwrap_or(turns.len());
         if position == turns.len() {
-            turns.push(Turn { keyspace, ends_at: now + TURN, line: None });
+            let overload = Overload::default();
+            turns.push(Turn { keyspace, ends_at: now + TURN, line: None, overload });
         }
         work(&mut turns[position])
     })
@@ -58,7 +61,7 @@ pub fn must_wait(keyspace: GroupId, now: Instant) -> bool {
         && with_turn(keyspace, now, |turn| now >= turn.ends_at || has_line(turn))
 }
 
-/// Counts the work of a request that this thread has executed.
+/// Counts the work of a request that this thread has executed. A step takes about 100 ns.
 #[inline]
 pub fn note_steps(steps: u64) {
     STEPS.set(STEPS.get() + steps);
@@ -79,6 +82,12 @@ pub async fn wait(keyspace: GroupId, now: Instant) -> Instant {
         with_turn(keyspace, now, |turn| turn.ends_at = now + TURN);
     }
     now
+}
+
+/// Whether to refuse a request that has `waited` in line until `now`, which is `time` on the clock
+/// of the node.
+pub fn is_overloaded(keyspace: GroupId, now: Instant, time: Time, waited: Duration) -> bool {
+    with_turn(keyspace, now, |turn| turn.overload.refuses(time, waited))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! | part | what it owns |
 //! |---|---|
 //! | `requests` | the writes and reads of etcd clients that wait |
+//! | `write_queue` | the writes among them for which the machine has no time yet |
 //! | `log` | writes to the log, their acknowledgment, and compaction |
 //! | `clock` | the times in log entries |
 //! | `checkpoint` | the state hashes that replicas compare |
@@ -41,6 +42,7 @@ mod split;
 mod three_voters;
 mod unsynced;
 mod vote_timer;
+mod write_queue;
 
 use crate::coverage_points;
 use crate::declaration::{DEFAULT_GROUP, Data, Keyspace, Level};
@@ -78,6 +80,7 @@ use requests::Requests;
 use split::Splits;
 use std::sync::Arc;
 use std::time::Duration;
+use write_queue::Batch;
 
 pub struct Group {
     id: GroupId,
@@ -294,12 +297,13 @@ impl Group {
             Input::FromMachine { message, .. } => self.on_machine_message(now, message, out),
             Input::Redis { requests, .. } => self.on_redis_requests(now, requests, out),
             Input::Requests { writes, reads, .. } => self.on_requests(now, writes, reads, out),
+            Input::Abandoned { sequence, .. } => self.requests.on_abandoned(sequence),
             Input::Persisted { write, .. } => self.on_synced(now, write, out),
             Input::DiskFailed | Input::MachineFailed { .. } => self.on_failed(now, out),
 
-            Input::Applied { index, term, responded, clock_offset_ns, .. } => {
+            Input::Applied { index, term, responded, clock_offset_ns, steps, .. } => {
                 self.clock.on_applied(&self.raft, term, clock_offset_ns);
-                self.on_applied(now, index, term, &responded, out);
+                self.on_applied(now, index, term, &responded, steps, out);
             }
             Input::Checkpoint { index, hash, .. } => self.on_checkpoint(index, hash, out),
             Input::Propose { command, term, .. } => self.on_propose(now, command, term, out),
@@ -416,6 +420,9 @@ impl Group {
             return;
         }
 
+        let unapplied = self.raft.commit().0.saturating_sub(self.raft.applied().0);
+        self.requests.release_writes(now, unapplied, out);
+
         let log_time_ns = self.clock.log_time_ns(now, &self.raft);
         let mut unsent = self.requests.send_writes(self.raft.term(), log_time_ns);
         while let Some(proposals) = requests::take_batch(&mut unsent) {
@@ -473,6 +480,7 @@ impl Group {
             }
             raft::Effect::Apply { entries } => {
                 self.quiescence.on_committed(now, &entries);
+                self.requests.on_committed(now);
                 out.push(Effect::Apply { group, entries });
             }
 
@@ -537,9 +545,13 @@ impl Group {
         index: LogIndex,
         term: Term,
         responded: &[u64],
+        steps: u64,
         out: &mut Vec<Effect>,
     ) {
-        self.requests.on_responded(responded);
+        let entries = index.0.saturating_sub(self.raft.applied().0);
+        let has_more = self.raft.commit() > index;
+        let batch = Batch { entries, steps, responses: responded.len() as u64, has_more };
+        self.requests.on_applied(now, batch, responded);
 
         // The entries of earlier terms are final now. A write that is not among them is lost.
         if term > self.applied_term {
@@ -689,6 +701,9 @@ impl Group {
                 self.requests.fail_unsent(out);
             }
             self.requests.end_sweep(now);
+            if self.requests.has_held_writes() {
+                self.submit(now, out);
+            }
         }
         if self.requests.begin_retry(now) {
             self.submit(now, out);

@@ -382,7 +382,8 @@ mod tests {
             index,
             term,
             responded: Vec::new(),
-            clock_offset_ns: 0
+            clock_offset_ns: 0,
+            steps: 0
         }));
     }
 

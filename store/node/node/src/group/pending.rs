@@ -30,13 +30,17 @@ struct Request {
     sent: Option<Term>,
     /// Whether the command contains the log time of the leader that sent it last.
     is_stamped: bool,
+    /// Whether it is not sent before [`Pending::release`].
+    is_held: bool,
 }
 
 pub struct Pending {
     origin: NodeId,
     requests: BTreeMap<u64, Request>,
     len_bytes: usize,
+    /// The requests that no log contains, without the held ones.
     unsent: usize,
+    held: usize,
 }
 
 /// A request whose deadline has passed.
@@ -51,7 +55,7 @@ impl Pending {
     /// `origin` is this node.
     #[must_use]
     pub fn new(origin: NodeId) -> Self {
-        Pending { origin, requests: BTreeMap::new(), len_bytes: 0, unsent: 0 }
+        Pending { origin, requests: BTreeMap::new(), len_bytes: 0, unsent: 0, held: 0 }
     }
 
     /// The number of waiting requests.
@@ -71,7 +75,19 @@ impl Pending {
         self.unsent > 0
     }
 
-    /// Adds an unsent request. Returns false, without adding it, if there are too many.
+    /// Whether any request may be in a log.
+    #[must_use]
+    pub fn has_sent(&self) -> bool {
+        self.requests.len() > self.unsent + self.held
+    }
+
+    /// Whether this request waits for its [release](Pending::release).
+    #[must_use]
+    pub fn is_held(&self, sequence: u64) -> bool {
+        self.requests.get(&sequence).is_some_and(|request| request.is_held)
+    }
+
+    /// Adds a held request. Returns false, without adding it, if there are too many.
     pub fn insert(&mut self, sequence: u64, command: Bytes, deadline: Time) -> bool {
         if self.requests.len() >= MAX_PENDING_REQUESTS
             || self.len_bytes + command.len() > MAX_PENDING_LEN_BYTES
@@ -80,11 +96,20 @@ impl Pending {
         }
 
         self.len_bytes += command.len();
-        self.unsent += 1;
-        let before = self
-            .requests
-            .insert(sequence, Request { command, deadline, sent: None, is_stamped: false });
+        self.held += 1;
+        let request = Request { command, deadline, sent: None, is_stamped: false, is_held: true };
+        let before = self.requests.insert(sequence, request);
         assert!(before.is_none(), "sequence {sequence} is used twice");
+        true
+    }
+
+    /// A held request may be sent. Returns false if it has ended.
+    pub fn release(&mut self, sequence: u64) -> bool {
+        let Some(request) = self.requests.get_mut(&sequence) else { return false };
+        assert!(request.is_held, "request {sequence} is released once");
+        request.is_held = false;
+        self.held -= 1;
+        self.unsent += 1;
         true
     }
 
@@ -98,7 +123,7 @@ impl Pending {
 
         // Unsent requests are mostly the newest ones, so search from the end.
         for (sequence, request) in self.requests.iter_mut().rev() {
-            if request.sent.is_none() {
+            if request.sent.is_none() && !request.is_held {
                 request.sent = Some(term);
 
                 // The time of an earlier leadership must not be used again, because another
@@ -178,7 +203,8 @@ impl Pending {
     pub fn remove(&mut self, sequence: u64) -> bool {
         let Some(request) = self.requests.remove(&sequence) else { return false };
         self.len_bytes -= request.command.len();
-        self.unsent -= usize::from(request.sent.is_none());
+        self.held -= usize::from(request.is_held);
+        self.unsent -= usize::from(request.sent.is_none() && !request.is_held);
         true
     }
 
@@ -215,6 +241,7 @@ mod tests {
         let mut pending = Pending::new(NodeId(1));
         for sequence in 1..=count {
             assert!(pending.insert(sequence, Bytes::from_static(b"x"), Time(sequence)));
+            assert!(pending.release(sequence));
         }
         pending
     }
@@ -235,7 +262,7 @@ mod tests {
         let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
         let envelope = |log_time_ns| Envelope { log_time_ns, ..Command::Put(put.clone()).into() };
         let mut pending = Pending::new(NodeId(1));
-        assert!(pending.insert(7, envelope(0).encode(), Time(9)));
+        assert!(pending.insert(7, envelope(0).encode(), Time(9)) && pending.release(7));
         let mut sent = |term, time_ns| {
             pending.requeue_before(Term(term));
             let proposals = pending.send_all(Term(term), time_ns);
@@ -264,7 +291,7 @@ mod tests {
     fn requests_sent_before_a_snapshot_are_never_sent_again() {
         let mut pending = with(2);
         let _ = sequences(&mut pending, 5);
-        assert!(pending.insert(3, Bytes::new(), Time(3)));
+        assert!(pending.insert(3, Bytes::new(), Time(3)) && pending.release(3));
         assert_eq!(pending.take_sent(), [1, 2]);
         pending.requeue_before(Term(9));
         assert_eq!(sequences(&mut pending, 9), [3]);

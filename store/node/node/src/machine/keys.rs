@@ -46,6 +46,8 @@ const COMPACTION_PAUSE: Duration = Duration::from_millis(2);
 
 /// A batch is committed when its changes have this size. Short entries can make large changes.
 const BATCH_LEN_BYTES: usize = 16 << 20;
+/// The work for an entry, and for each key that it changes, in rows that are read.
+const CHANGE_STEPS: u64 = 8;
 /// A thread with other work applies no longer entry.
 const INLINE_LEN_MAX_BYTES: usize = 64 << 10;
 /// An upper bound for the number of requests between two starts of a node.
@@ -296,7 +298,9 @@ impl KeysMachine {
                 .into_iter()
                 .map(|(sequence, response)| MachineEffect::WriteResult { sequence, response }),
         );
-        let applied = Input::Applied { group, index, term, responded, clock_offset_ns };
+        let changes = index.0 - known.applied().0.0 + committed.events.len() as u64;
+        let steps = committed.steps + CHANGE_STEPS * changes;
+        let applied = Input::Applied { group, index, term, responded, clock_offset_ns, steps };
         out.push(MachineEffect::ToNode(applied));
         out.append(&mut checkpoints);
 

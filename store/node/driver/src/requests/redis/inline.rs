@@ -132,7 +132,17 @@ impl Keyspace {
     ) -> Option<Result<RoutedResponse, RequestFailure>> {
         let SessionPosition { seen, mut positions, max_staleness } = session;
         if matches!(pending.progress, Progress::AwaitsTurn) {
-            pending.begun_at = self.node.clock.at(turns::wait(self.id(), pending.arrived_at).await);
+            let now = turns::wait(self.id(), pending.arrived_at).await;
+            pending.begun_at = self.node.clock.at(now);
+
+            // An element that is put back would be lost by a refusal.
+            let waited = now.saturating_duration_since(pending.arrived_at);
+            if matches!(request, Request::Commands(_) | Request::Transaction { .. })
+                && turns::is_overloaded(self.id(), now, pending.begun_at, waited)
+            {
+                return Some(Err(RequestFailure::Overloaded));
+            }
+
             let session =
                 SessionPosition { seen, positions: positions.as_deref_mut(), max_staleness };
             match self.execute_inline(pending.begun_at, request, session) {

@@ -323,7 +323,7 @@ impl Keyspace {
         Ok((waiting.detach(), via_group, completion))
     }
 
-    /// Cancels a blocking command. It gets a response nevertheless.
+    /// Cancels a request that still waits. It gets a response nevertheless.
     fn cancel(&self, pending: &SentCall) {
         let shard = &self.hosted.shards[pending.shard];
         let origin = Origin::Here(pending.sequence);

@@ -371,8 +371,14 @@ impl RedisMachine {
         }
 
         let (index, term) = last;
-        let applied =
-            Input::Applied { group, index, term, responded: Vec::new(), clock_offset_ns: 0 };
+        let applied = Input::Applied {
+            group,
+            index,
+            term,
+            responded: Vec::new(),
+            clock_offset_ns: 0,
+            steps: 0,
+        };
         out.push(MachineEffect::ToNode(applied));
         out.append(&mut checkpoints);
         stop
