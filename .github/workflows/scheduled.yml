@@ -59,6 +59,7 @@ jobs:
           - trial healing
           - trial neighbor
           - bench split-speed
+          - bench overload
           - bench partial-failures
           - bench instructions
           - bench saga-timers

@@ -86,6 +86,10 @@ pub const BENCH: &[Trial] = &[
         about: "count the instructions of Redis commands, and fail above their limits",
     },
     Trial {
+        name: "overload",
+        about: "send three times the capacity over each protocol, and fail unless 70 % of it is answered in time; `--only REGEX`",
+    },
+    Trial {
         name: "partial-failures",
         about: "measure how long writes stop with each partial failure of a node, beside etcd, and write the table of the manual; with names of rows, only print these",
     },

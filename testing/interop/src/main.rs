@@ -52,7 +52,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 32] = [
+const COMMANDS: [(&str, Run); 33] = [
     ("backup", backup::run),
     ("bounds", bounds::run),
     ("chaos-clients", chaos_clients::run),
@@ -69,6 +69,7 @@ const COMMANDS: [(&str, Run); 32] = [
     ("kafka", kafka::run),
     ("neighbor", neighbor::run),
     ("openapi", openapi::run),
+    ("overload", neighbor::overload),
     ("partial-failures", partial_failures::run),
     ("performance", performance::run),
     ("redis-diff", redis_diff::run),

@@ -1,14 +1,19 @@
-"""Requests from the product's own descriptions: `COMMAND DOCS`, the `.proto` files and OpenAPI.
+"""Requests from the product's own descriptions: `COMMAND DOCS`, the `.proto` files, OpenAPI and the tables of routes.
 
 Nothing here names a command, so a new one is covered without a change.
 """
-import gzip, json, random, re, struct
+import base64, gzip, json, random, re, struct
 from pathlib import Path
 from typing import Callable, NamedTuple
 
 from wire import command, varint
 
-PROTOS = Path(__file__).parents[4] / "base/proto/proto"
+ROOT = Path(__file__).parents[4]
+PROTOS = ROOT / "base/proto/proto"
+# The routes that OpenAPI does not describe: etcd's calls as JSON, and pages such as `/version` and the console.
+JSON_ROUTES = ROOT / "server/api/src/json_api/routes.rs"
+PAGE_ROUTES = ROOT / "server/management/src/routes.rs"
+CONSOLE_FILES = ROOT / "server/management/src/console/pages.rs"
 SHAPES = ["plain", "long", "numerous", "repeated"]
 INTEGERS = [0, 1, 1, 2, -1, 1000, 10**6, 2**28 - 1, 2**63 - 1]
 # It does not compress, so it needs its full size on a disk.
@@ -40,6 +45,10 @@ class Values:
 
     def maybe(self):
         return self.random.random() < 0.4
+
+    def padding_bytes(self):
+        """How much to add to a message without changing its meaning. A small part of it can keep all of it in memory."""
+        return self.random.choice([0, 0, 0, 3000, 60_000, 1_400_000])
 
     def integer(self):
         return self.random.choice(INTEGERS)
@@ -108,32 +117,75 @@ def protobuf(messages, name, values, depth=0):
         return varint(number << 3 | 2) + varint(len(data)) + data
 
     fields = []
-    for is_list, kind, number in messages[name] if depth < 3 else []:
+    for is_list, kind, _, number in messages[name] if depth < 3 else []:
         kind, number = kind.split(".")[-1], int(number)
         if number == 1 or values.random.random() < (0.6 if kind == "bytes" or is_list else 0.2):
             fields += values.several(lambda: one(kind, number)) if is_list else [one(kind, number)]
     return b"".join(fields)
 
 
-def grpc_methods():
+def protobuf_as_json(messages, name, values, depth=0):
+    def one(kind):
+        if kind in messages:
+            return protobuf_as_json(messages, kind, values, depth + 1)
+        if kind in ("bytes", "string"):
+            return (base64.b64encode if kind == "bytes" else bytes)(values.text()).decode()
+        return True if kind == "bool" else values.integer()
+
+    fields = {}
+    for is_list, kind, field, number in messages[name] if depth < 3 else []:
+        kind = kind.split(".")[-1]
+        if number == "1" or values.random.random() < (0.6 if kind == "bytes" or is_list else 0.2):
+            fields[field] = values.several(lambda: one(kind)) if is_list else one(kind)
+    return fields
+
+
+def calls():
+    """Yields the fields of all messages, and the package, the service, the name, the kind of stream and the request of each RPC."""
     texts = [re.sub("//.*", "", path.read_text()) for path in sorted(PROTOS.rglob("*.proto"))]
     bodies = re.findall(r"^message (\w+) \{(\}|.*?^\})", "".join(texts), re.M | re.S)
-    messages = {name: re.findall(r"(repeated )?([\w.]+) \w+ = (\d+)", body) for name, body in bodies}
+    messages = {name: re.findall(r"(repeated )?([\w.]+) (\w+) = (\d+)", body) for name, body in bodies}
     for text in texts:
         package = re.search(r"package (.*);", text)[1]
         for service, body in re.findall(r"^service (\w+) \{(.*?)^\}", text, re.M | re.S):
             for name, is_stream, kind in re.findall(r"rpc (\w+)\((stream )?([\w.]+)\)", body):
-                def build(values, path=f"/{package}.{service}/{name}", kind=kind.split(".")[-1], is_stream=is_stream):
-                    is_packed = values.maybe()
+                yield messages, package, service, name, is_stream, kind.split(".")[-1]
 
-                    def one():
-                        message = protobuf(messages, kind, values)
-                        if is_packed:
-                            message = gzip.compress(message.replace(NOISE[:50_000], b"x" * 50_000), 1)
-                        return struct.pack(">?I", is_packed, len(message)) + message
-                    headers = {"content-type": "application/grpc", **({"grpc-encoding": "gzip"} if is_packed else {})}
-                    return "POST", path, headers, b"".join(values.several(one) if is_stream else [one()])
-                yield Method("grpc", service, name, build)
+
+def grpc_methods():
+    for messages, package, service, name, is_stream, kind in calls():
+        def build(values, messages=messages, path=f"/{package}.{service}/{name}", kind=kind, is_stream=is_stream):
+            is_packed, padding_bytes = values.maybe(), values.padding_bytes()
+            # No message has a field with this number, so a decoder skips it.
+            padding = varint(1999 << 3 | 2) + varint(padding_bytes) + bytes(padding_bytes) if padding_bytes else b""
+
+            def one(padding=b""):
+                message = protobuf(messages, kind, values) + padding
+                if is_packed:
+                    message = gzip.compress(message.replace(NOISE[:50_000], b"x" * 50_000), 1)
+                return struct.pack(">?I", is_packed, len(message)) + message
+            headers = {"content-type": "application/grpc", **({"grpc-encoding": "gzip"} if is_packed else {})}
+            return "POST", path, headers, b"".join([one(padding), *(values.several(one) if is_stream else [])])
+        yield Method("grpc", service, name, build)
+
+
+def json_methods():
+    requests = {name.lower(): (messages, kind) for messages, _, _, name, _, kind in calls()}
+    for path, name in re.findall(r'^    \("([\w/-]+)", Method::(\w+)\),', JSON_ROUTES.read_text(), re.M):
+        def build(values, path=path, request=requests[name.lower()]):
+            body = json.dumps(protobuf_as_json(*request, values)).encode()
+            return "POST", f"/v3/{path}", {}, b" " * values.padding_bytes() + body
+        yield Method("json", path.split("/")[0], f"POST /v3/{path}", build)
+
+
+def page_methods():
+    templates = re.findall(r'"(/[^"]*)",\s*page\(', PAGE_ROUTES.read_text())
+    files = [f"/console/{name}" for name in re.findall(r'^    "(.+)" => ', CONSOLE_FILES.read_text(), re.M)]
+    for template in [*templates, *files, "/{unknown}"]:
+        def build(values, template=template):
+            path = re.sub(r"\{.*?\}", lambda _: values.text(4000).decode(), template)
+            return "GET", path, {}, bytes(values.padding_bytes())
+        yield Method("page", template.split("/")[1], f"GET {template}", build)
 
 
 def document(schemas, schema, values, depth=0):
@@ -169,5 +221,6 @@ def http_methods(openapi):
                 query = "&".join(f"{one['name']}={short(one.get('schema'))}" for one in chosen)
                 kind, content = next(iter(operation.get("requestBody", {}).get("content", {}).items()), ("text/plain", None))
                 body = b"" if content is None else json.dumps(document(schemas, content.get("schema"), values)).encode()
+                body = b" " * values.padding_bytes() + body
                 return verb.upper(), path + "?" * bool(query) + query, {"content-type": kind}, body
             yield Method("http", template.split("/")[2], f"{verb.upper()} {template}", build)

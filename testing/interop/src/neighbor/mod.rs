@@ -1,5 +1,5 @@
 //! `cargo xtask trial neighbor`: a hostile client beside a well-behaved tenant. `trial.py`
-//! describes the checks.
+//! describes the checks. `cargo xtask bench overload` uses the same clients, in `overload.py`.
 
 use crate::cluster::empty_dir;
 use crate::launcher;
@@ -9,6 +9,16 @@ use xtask::{binary, steps};
 /// # Errors
 /// What has failed, or an invalid argument.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
+    run_script(root, "trial", arguments)
+}
+
+/// # Errors
+/// The rows that miss their goal, or an invalid argument.
+pub fn overload(root: &Path, arguments: &[String]) -> Result<(), String> {
+    run_script(root, "overload", arguments)
+}
+
+fn run_script(root: &Path, script: &str, arguments: &[String]) -> Result<(), String> {
     let (quorate, options) = match arguments {
         [flag, file, options @ ..] | [options @ .., flag, file] if flag == "--binary" => {
             (PathBuf::from(file), options)
@@ -20,6 +30,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let dir = root.join("target/neighbor");
     empty_dir(&dir)?;
     let mut python = launcher::python(root, "python3");
-    python.arg(root.join("testing/interop/src/neighbor/trial.py")).arg(quorate).args(options);
+    python.arg(root.join(format!("testing/interop/src/neighbor/{script}.py")));
+    python.arg(quorate).args(options);
     steps::run(python.current_dir(dir))
 }

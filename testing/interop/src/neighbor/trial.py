@@ -15,8 +15,10 @@ QUOTA_BYTES = 10 << 20
 # Log segments, table files with their garbage, and the audit log.
 DISK_MIB = 400
 ACTORS = ["tenant"] * 5 + ["causal", "causal", "rightless", "anonymous", "anonymous"]
-# `burst` reads its responses. `unread` and `unfinished` leave their connections open.
-DELIVERIES = ["burst", "burst", "unread", "unfinished"]
+# `burst` reads its responses. The others leave their connections open. `flood` repeats one request as fast as it can, on
+# several connections, and reads nothing.
+DELIVERIES = ["burst", "burst", "unread", "unfinished", "flood"]
+FLOOD_CONNECTIONS = 4
 HELD_MAX = 600
 SLOW_S = 0.25
 BODY_MAX_BYTES = 1_900_000
@@ -29,6 +31,8 @@ parser.add_argument("program", help=argparse.SUPPRESS)
 parser.add_argument("--smoke", action="store_true", help="one node, and one short strike for each method")
 parser.add_argument("--minutes", type=float, default=60)
 parser.add_argument("--only", default="", metavar="REGEX", help="select by 'protocol group name', such as 'redis pubsub'")
+parser.add_argument("--delivery", choices=DELIVERIES, help="use only this one")
+parser.add_argument("--actor", choices=ACTORS, help="use only this one")
 parser.add_argument("--seed", type=int, default=0)
 OPTIONS = parser.parse_args()
 # How long a strike sends, and then how long it waits.
@@ -110,6 +114,8 @@ class Trial:
         expect_ok(redis(self.nodes[0], "victim")("FLUSHALL"))
         self.held = collections.deque()
         self.findings, self.latencies, self.peak_mib = collections.Counter(), [], 0
+        # The requests that were sent over HTTP/2, by their kind.
+        self.sent = collections.Counter()
         self.results = multiprocessing.Queue()
         self.strike_name = "the start"
 
@@ -121,7 +127,8 @@ class Trial:
         connection = redis(self.nodes[0], "root")
         connection("HELLO", 3)
         openapi = call(web(self.nodes[0]), "/v1/openapi.json", token=token_of(self.nodes[0], "root"))
-        sources = [generate.redis_methods(connection("COMMAND", "DOCS")), generate.grpc_methods(), generate.http_methods(openapi)]
+        sources = [generate.redis_methods(connection("COMMAND", "DOCS")), generate.grpc_methods(), generate.http_methods(openapi),
+                   generate.json_methods(), generate.page_methods()]
         sources = [list(source) for source in sources]
         assert all(len(source) > 20 for source in sources), "a description was not understood"
         return [method for source in sources for method in source if re.search(OPTIONS.only, " ".join(method[:3]))]
@@ -161,14 +168,18 @@ class Trial:
         if delivery == "burst":
             connection.drain()
 
-    def strike_http2(self, node, actor, delivery, requests):
-        token = "invalid" if actor == "anonymous" else token_of(node, actor)
-        connection = self.hold(wire.Http2(client_port(node), STRIKE_S, takes_responses=delivery == "burst"))
+    def strike_http2(self, node, actor, delivery, requests, choose):
+        login = choose([{}, {"authorization": "invalid"}]) if actor == "anonymous" else {"authorization": token_of(node, actor)}
+        is_padded = choose([False, False, True])
+        connection = self.hold(wire.Http2(client_port(node), STRIKE_S, takes_responses=delivery == "burst", is_padded=is_padded))
         for number, (verb, path, headers, body) in enumerate(requests):
             body = body[:BODY_MAX_BYTES]
             is_whole = delivery != "unfinished"
-            connection.request(verb, path, {**headers, "authorization": token}, body if is_whole else body[:-1], is_whole)
-            if number % 200 == 199:
+            connection.request(verb, path, {**headers, **login}, body if is_whole else body[:-1], is_whole)
+            kinds = {"in all": True, "unread": delivery != "burst", "without a login": actor == "anonymous",
+                     "in padded frames": is_padded, "compressed": "grpc-encoding" in headers}
+            self.sent.update(kind for kind, is_so in kinds.items() if is_so)
+            if number % 200 == 199 and delivery != "flood":
                 connection.ping()
         if delivery == "burst":
             connection.drain()
@@ -176,21 +187,27 @@ class Trial:
     def strike(self, method, seed):
         choose = random.Random(seed).choice
         node, actor, shape, delivery = choose(self.nodes), choose(ACTORS), choose(generate.SHAPES), choose(DELIVERIES)
+        actor, delivery = OPTIONS.actor or actor, OPTIONS.delivery or delivery
         self.strike_name = f"{method.protocol} {method.name} ({actor}, {shape}, {delivery})"
         known = {"keyspace": actor + choose(["", "-redis"])}
 
         def requests():
+            build = lambda serial: method.build(generate.Values(seed, shape, serial, known))
+            repeated = build(0) if delivery == "flood" else None
             deadline = time.monotonic() + STRIKE_S
-            for serial in itertools.takewhile(lambda serial: not serial or time.monotonic() < deadline, range(16_000)):
-                yield method.build(generate.Values(seed, shape, serial, known))
+            for serial in itertools.takewhile(lambda serial: not serial or time.monotonic() < deadline, range(60_000)):
+                yield repeated or build(serial)
 
         # The node may refuse, close or ignore a hostile client.
-        with contextlib.suppress(OSError, http.client.HTTPException):
-            if method.protocol != "redis":
-                return self.strike_http2(node, actor, delivery, requests())
-            if actor in ("tenant", "causal"):
-                self.fill(node, actor, method.group)
-            self.strike_redis(node, actor, delivery, requests(), known)
+        ignored = contextlib.suppress(OSError, http.client.HTTPException)
+        for number in range(FLOOD_CONNECTIONS if delivery == "flood" else 1):
+            with ignored:
+                if method.protocol != "redis":
+                    self.strike_http2(node, actor, delivery, requests(), choose)
+                    continue
+                if actor in ("tenant", "causal") and number == 0:
+                    self.fill(node, actor, method.group)
+                self.strike_redis(node, actor, delivery, requests(), known)
 
     def check_nodes(self):
         for node in self.nodes:
@@ -269,6 +286,7 @@ class Trial:
         if not any(record["user"] == "victim" and record["action"] == "FLUSHALL" for record in records):
             self.report("audit", "the record of the other tenant is gone")
         print(summary)
+        print("requests over HTTP/2:", ", ".join(f"{count} {kind}" for kind, count in self.sent.items()))
         if latencies := sorted(self.latencies):
             median, p99, longest = (1000 * latencies[int(share * (len(latencies) - 1))] for share in (0.5, 0.99, 1))
             print(f"the other tenant: {len(latencies)} requests, median {median:.1f} ms, p99 {p99:.1f} ms, longest {longest:.0f} ms")

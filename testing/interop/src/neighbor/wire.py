@@ -3,8 +3,9 @@ import socket, struct
 
 TIMEOUT_S = 10
 DATA, HEADERS, RESET, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 3, 4, 6, 8
-END, END_HEADERS = 1, 4
-FRAME_BYTES = 16384
+END, END_HEADERS, PADDED = 1, 4, 8
+FRAME_BYTES = 16_000
+TINY_FRAMES = 16
 
 
 class ErrorReply(str):
@@ -73,29 +74,43 @@ def frame(kind, flags, stream, data=b""):
     return len(data).to_bytes(3, "big") + struct.pack(">BBI", kind, flags, stream) + data
 
 
-class Http2(Connection):
-    """`takes_responses` false: the window for responses is 0, so the node must keep them."""
+def padded_frame(kind, flags, stream, data):
+    return frame(kind, flags | PADDED, stream, b"\xff" + data + bytes(255))
 
-    def __init__(self, port, timeout_s, takes_responses):
+
+def preface(takes_responses):
+    """`takes_responses` false: the window for responses is 0, so the node must keep them."""
+    settings = frame(SETTINGS, 0, 0, struct.pack(">HI", 4, takes_responses << 30))
+    return b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + settings + frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30))
+
+
+def header_block(method, path, headers):
+    fields = {":method": method, ":scheme": "http", ":path": path, ":authority": "localhost", **headers}
+    return b"".join(b"\0" + literal(name) + literal(value) for name, value in fields.items())
+
+
+class Http2(Connection):
+    """With `is_padded`, the frames have the most padding, and the first ones of a body have one byte of data each."""
+
+    def __init__(self, port, timeout_s, takes_responses, is_padded=False):
         super().__init__(port, timeout_s)
-        self.stream, self.window, self.open = -1, 65535, set()
-        settings = frame(SETTINGS, 0, 0, struct.pack(">HI", 4, takes_responses << 30))
-        self.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + settings + frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30)))
+        self.stream, self.window, self.open, self.is_padded = -1, 65535, set(), is_padded
+        self.send(preface(takes_responses))
         self.ping()
 
     def request(self, method, path, headers, body, ends):
         self.stream += 2
         self.open.add(self.stream)
-        fields = {":method": method, ":scheme": "http", ":path": path, ":authority": "localhost", **headers}
-        block = b"".join(b"\0" + literal(name) + literal(value) for name, value in fields.items())
-        frames = [frame(HEADERS, END_HEADERS | (END if ends and not body else 0), self.stream, block)]
-        while self.window < len(body):
+        make, tiny = (padded_frame, min(len(body), TINY_FRAMES)) if self.is_padded else (frame, 0)
+        parts = [body[at:at + 1] for at in range(tiny)] + [body[at:at + FRAME_BYTES] for at in range(tiny, len(body), FRAME_BYTES)]
+        data = [make(DATA, END if ends and number == len(parts) else 0, self.stream, part) for number, part in enumerate(parts, 1)]
+        # Padding counts for flow control.
+        flow_bytes = sum(len(one) - 9 for one in data)
+        while self.window < flow_bytes:
             self.receive()
-        self.window -= len(body)
-        for start in range(0, len(body), FRAME_BYTES):
-            is_last = ends and start + FRAME_BYTES >= len(body)
-            frames.append(frame(DATA, END if is_last else 0, self.stream, body[start:start + FRAME_BYTES]))
-        self.send(b"".join(frames))
+        self.window -= flow_bytes
+        flags = END_HEADERS | (END if ends and not body else 0)
+        self.send(b"".join([make(HEADERS, flags, self.stream, header_block(method, path, headers)), *data]))
 
     def receive(self):
         header = self.read(9)
