@@ -376,6 +376,9 @@ pub struct ShardStatus {
     /// The bucket with most of its requests, if its leader is too busy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hot_bucket: Option<u8>,
+    /// Its size, if it should move to this node, but does not fit into the memory yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaited_memory_bytes: Option<u64>,
     /// `None` if this node does not keep the shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaStatus>,

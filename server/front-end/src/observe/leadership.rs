@@ -121,6 +121,7 @@ mod tests {
             resigned: Vec::new(),
             damage: None,
             is_paused: false,
+            refuses_copy: false,
             catching_up: Vec::new(),
             recovery: None,
         }

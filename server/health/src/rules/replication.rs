@@ -4,7 +4,7 @@ use super::{names, warning_if};
 use crate::cluster::{Cluster, Member};
 use crate::finding::{Finding, Kind, Severity};
 use crate::keyspace::{Behind, Keyspace, Shard};
-use crate::status::ShardStatus;
+use crate::status::{KeyspaceStatus, ShardStatus};
 use crate::text::{bytes, list};
 use crate::tolerance::{is_in, regions};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Level};
@@ -30,7 +30,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
         out.extend(found.map(|finding| finding.keyspace(keyspace.name)));
     }
     for name in cluster.members.keys() {
-        out.extend(behind(cluster, keyspaces, name));
+        out.extend(waiting_moves(cluster, name).or_else(|| behind(cluster, keyspaces, name)));
     }
     let regions = regions(cluster);
     // A region with only read replicas is not meant to take over.
@@ -161,6 +161,34 @@ fn differences(keyspace: &Keyspace<'_>) -> Vec<Finding> {
         found.push(finding);
     }
     found
+}
+
+/// One finding for all shards that do not move to a member, because it lacks the memory.
+fn waiting_moves(cluster: &Cluster<'_>, name: &str) -> Option<Finding> {
+    let status = cluster.members.get(name)?.status?;
+    let awaited_bytes = |keyspace: &KeyspaceStatus| -> u64 {
+        keyspace.shards.iter().filter_map(|shard| shard.awaited_memory_bytes).sum()
+    };
+    let waiting = status.keyspaces.iter().filter(|keyspace| awaited_bytes(keyspace) > 0);
+    let waiting: Vec<&str> = waiting.map(|keyspace| keyspace.name.as_str()).collect();
+    if waiting.is_empty() {
+        return None;
+    }
+
+    let problem = format!(
+        "Shards of {} wait to move to {name}: their {} do not fit into its memory.",
+        list(&waiting),
+        bytes(status.keyspaces.iter().map(awaited_bytes).sum())
+    );
+    let finding = Finding::new(Kind::MemberLags, Severity::Warning, problem)
+        .node(name)
+        .keyspaces(&waiting)
+        .impact("They stay on their old nodes. If one of these is down, they lack a replica.")
+        .fix(
+            "quorate status --usage",
+            format!("unless shards are leaving {name}, give it more memory or delete data"),
+        );
+    Some(finding)
 }
 
 /// One finding for all shards in which a member lacks data.

@@ -163,6 +163,11 @@ fn with_leader(
         learners: names.all(members.learners().iter().copied()),
         moving_to: names.all(moving_to),
         hot_bucket: list.usage.get(&status.group).and_then(|usage| usage.hot_bucket),
+        awaited_memory_bytes: list
+            .usage
+            .get(&status.group)
+            .filter(|_| status.refuses_copy && target.as_ref().is_some_and(|to| to.contains(me)))
+            .map(|usage| usage.len_bytes),
         replica: is_kept.then(replica),
         ..ShardStatus::default()
     }

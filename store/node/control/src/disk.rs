@@ -10,9 +10,11 @@
 //! A pause saves space only if there is something to store. So a node that falls below its reserve
 //! first has a small allowance. In an idle cluster, it stays a replica and serves its clients.
 
+use crate::incoming::IncomingShards;
 use crate::memory::{Measurement, Memory};
+use quorate_membership::ClusterMetadata;
 use quorate_node::{Room, Rooms};
-use quorate_types::{NodeId, Time};
+use quorate_types::{GroupId, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,6 +85,7 @@ pub struct Disks {
     /// The room of that disk.
     room: Room,
     memory: Memory,
+    incoming: IncomingShards,
     /// For how many more ticks this node reports, if its room is ample.
     reports_left: u32,
     /// What the log has written since the start of this node.
@@ -108,6 +111,7 @@ impl Disks {
             free_bytes: None,
             room: Room::Ample,
             memory: Memory::default(),
+            incoming: IncomingShards::default(),
             reports_left: 0,
             logged_bytes: 0,
             allowance: None,
@@ -148,6 +152,19 @@ impl Disks {
         allowance_bytes
     }
 
+    /// Decides which shards may move to this node. `held_bytes` returns the size of a shard in the
+    /// measurement.
+    pub fn admit_shards(
+        &mut self,
+        measurement: Measurement<'_>,
+        metadata: &ClusterMetadata,
+        held_bytes: &dyn Fn(GroupId) -> u64,
+    ) {
+        let free_bytes = self.memory.free_bytes(measurement).unwrap_or(u64::MAX);
+        self.incoming.update(self.me, metadata, held_bytes, free_bytes);
+        self.update_rooms();
+    }
+
     /// The log has written this much since the start of this node. The next measurement uses that.
     pub fn on_logged(&mut self, logged_bytes: u64) {
         self.logged_bytes = logged_bytes;
@@ -184,6 +201,7 @@ impl Disks {
         if rooms != Rooms::default() {
             rooms.silent.clone_from(&self.silent);
         }
+        rooms.refused_shards.clone_from(self.incoming.refused());
 
         if *self.rooms != rooms {
             self.rooms = Arc::new(rooms);

@@ -132,7 +132,7 @@ impl Cluster<'_> {
 
     pub(crate) fn is_paused(&self, id: NodeId) -> bool {
         let would_pause = match self.rooms.of(id) {
-            Room::Ample | Room::Tight | Room::Low => false,
+            Room::Ample | Room::Tight | Room::AboveLimit | Room::Low => false,
             Room::Recovering | Room::Full | Room::Exhausted => true,
         };
         let can_do_without = |replicas| self.rooms.has_ample_quorum(&replicas);

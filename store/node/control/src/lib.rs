@@ -18,6 +18,7 @@ pub mod bugs;
 mod controller;
 mod coverage_points;
 pub mod disk;
+mod incoming;
 mod interface;
 pub mod jobs;
 mod liveness;

@@ -63,9 +63,7 @@ impl Memory {
             return 0;
         };
 
-        // Caches give way to other data.
-        let can_evict = |shard: &&ShardUsage| shard.cache.is_some_and(|cache| cache.can_evict);
-        let evictable: u64 = shards.iter().filter(can_evict).map(|shard| shard.len_bytes).sum();
+        let evictable = evictable_bytes(shards);
         let data: u64 = shards.iter().map(|shard| shard.len_bytes).sum();
         let kept = data - evictable;
         let footprint = self.footprint(data, used).saturating_sub(evictable);
@@ -90,8 +88,8 @@ impl Memory {
             Room::Exhausted
         } else if self.has_reached_pause {
             Room::Full
-        } else if footprint > max && !may_pause {
-            Room::Low
+        } else if footprint > max {
+            if may_pause { Room::AboveLimit } else { Room::Low }
         } else {
             Room::Tight
         };
@@ -104,6 +102,18 @@ impl Memory {
         // refuses a write some time before the memory is used up.
         let goal = pause_at.max(footprint);
         (goal + goal / 16).min(usable) - max
+    }
+
+    /// How much data can arrive at once. `None` if the node has no limit.
+    pub fn free_bytes(&mut self, measurement: Measurement<'_>) -> Option<u64> {
+        let Measurement { process, available_bytes, shards } = measurement;
+        let ProcessMemory { max, used } = process?;
+        let footprint = self.footprint(shards.iter().map(|shard| shard.len_bytes).sum(), used);
+        let kept = footprint.saturating_sub(evictable_bytes(shards));
+
+        // Caches shrink only afterwards, so the machine must hold them for a moment.
+        let usable = available_bytes.map_or(u64::MAX, usable_memory_bytes).max(max);
+        Some(max.saturating_sub(kept).min(usable.saturating_sub(footprint)))
     }
 
     /// The part of a process of this size that is due to its data.
@@ -124,13 +134,19 @@ impl Memory {
     }
 }
 
+/// Caches give way to other data.
+fn evictable_bytes(shards: &[ShardUsage]) -> u64 {
+    let can_evict = |shard: &&ShardUsage| shard.cache.is_some_and(|cache| cache.can_evict);
+    shards.iter().filter(can_evict).map(|shard| shard.len_bytes).sum()
+}
+
 fn scale(bytes: u64, times: u64, by: u64) -> u64 {
     u64::try_from(u128::from(bytes) * u128::from(times) / u128::from(by)).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Room::{Ample, Exhausted, Full, Low, Tight};
+    use super::Room::{AboveLimit, Ample, Exhausted, Full, Low, Tight};
     use super::{Measurement, Memory, ProcessMemory, Room, ShardUsage};
     use quorate_redis_data::CacheUsage;
 
@@ -167,7 +183,7 @@ mod tests {
                 (0, 100, Ample),
                 (1_000, 1_400, Ample),
                 (1_100, 1_600, Tight),
-                (1_200, 1_700, Tight),
+                (1_200, 1_700, AboveLimit),
                 (1_300, 1_800, Full),
                 (1_300, 1_500, Full),
                 (1_500, 2_050, Exhausted),
@@ -190,7 +206,10 @@ mod tests {
 
     #[test]
     fn a_node_far_above_its_limit_pauses_only_when_it_gets_data() {
-        check(true, &[(1_400, 1_900, Tight), (1_410, 1_910, Tight), (1_440, 1_950, Full)]);
+        check(
+            true,
+            &[(1_400, 1_900, AboveLimit), (1_410, 1_910, AboveLimit), (1_440, 1_950, Full)],
+        );
     }
 
     #[test]
@@ -198,7 +217,11 @@ mod tests {
         let mut memory = Memory::default();
         assert_eq!(measure(&mut memory, 1_200, 0, 1_700, false), Low);
         assert_eq!(measure(&mut memory, 1_400, 0, 1_900, false), Low);
-        assert_eq!(measure(&mut memory, 1_400, 0, 1_900, true), Tight, "the others delete first");
+        assert_eq!(
+            measure(&mut memory, 1_400, 0, 1_900, true),
+            AboveLimit,
+            "the others delete first"
+        );
     }
 
     #[test]
@@ -220,6 +243,21 @@ mod tests {
         let process = Some(ProcessMemory { max: 1_600, used: 1_650 });
         memory.on_measured(Measurement { process, available_bytes: Some(1_600), shards }, false);
         assert_eq!(memory.room(), Low);
+    }
+
+    #[test]
+    fn a_cache_makes_room_for_new_data_only_within_the_machine() {
+        let free = |kept, cached| {
+            let cache = Some(CacheUsage { max_bytes: u64::MAX, can_evict: true });
+            let shards = &[
+                ShardUsage { len_bytes: kept, cache: None },
+                ShardUsage { len_bytes: cached, cache },
+            ];
+            let process = Some(ProcessMemory { max: 1_600, used: kept + cached });
+            let available_bytes = Some(2_048);
+            Memory::default().free_bytes(Measurement { process, available_bytes, shards })
+        };
+        assert_eq!([free(1_000, 0), free(1_000, 200), free(100, 1_500)], [600, 600, 320].map(Some));
     }
 
     #[test]

@@ -11,7 +11,7 @@
 use crate::interface::Cluster;
 use quorate_consensus::raft::Configuration;
 use quorate_membership::MemberCommand;
-use quorate_node::declaration::Keyspace;
+use quorate_node::declaration::{Data, Keyspace};
 use quorate_node::{Growth, Room};
 use quorate_redis_data::ProcessMemory;
 use quorate_types::{GroupId, NodeId};
@@ -20,11 +20,23 @@ use std::fmt;
 
 /// A shard cannot grow, because the member with this name is full.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NoRoom(pub String);
+pub enum NoRoom {
+    Disk(String),
+    Memory(String),
+}
 
 impl fmt::Display for NoRoom {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the disk of {} is almost full: free space there, and try again", self.0)
+        match self {
+            NoRoom::Disk(name) => {
+                write!(f, "the disk of {name} is almost full: free space there, and try again")
+            }
+            NoRoom::Memory(name) => write!(
+                f,
+                "the copy does not fit into the memory of {name}: raise its --memory-limit or \
+                 delete data, and try again"
+            ),
+        }
     }
 }
 
@@ -67,34 +79,52 @@ impl Cluster<'_> {
     /// # Errors
     /// [`NoRoom`].
     pub fn check_growth(&self, shard: GroupId) -> Result<(), NoRoom> {
+        let has_leader = !self.metadata.replicas.contains_key(&shard);
+        self.check_replicas(&self.replicas_of(shard), has_leader)
+    }
+
+    /// Checks that a job may add data to the keyspace with this id: on disk, and in memory.
+    pub(crate) fn check_keyspace_growth(&self, id: GroupId) -> Result<(), NoRoom> {
+        // Jobs call this for each page of their data.
+        if self.rooms.full_member().is_none() && self.rooms.memory.is_empty() {
+            return Ok(());
+        }
+
+        let is_in_memory = self
+            .declarations
+            .hosted()
+            .any(|keyspace| keyspace.id == id && keyspace.data == Data::Redis);
+        let entry = self.metadata.catalog.keyspaces.get(&id);
+        for shard in entry.iter().flat_map(|entry| entry.groups(id)) {
+            self.check_growth(shard)?;
+            if is_in_memory {
+                self.check_memory(&self.replicas_of(shard))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The members on which a shard belongs.
+    fn replicas_of(&self, shard: GroupId) -> Configuration {
         match self.metadata.replicas.get(&shard) {
-            Some(placement) => {
-                let replicas = Configuration::of_voters(placement.target.iter().copied().collect());
-                self.check_replicas(&replicas, false)
-            }
-            None => {
-                self.check_replicas(&self.metadata.configuration(shard).unwrap_or_default(), true)
-            }
+            Some(placement) => Configuration::of_voters(placement.target.iter().copied().collect()),
+            None => self.metadata.configuration(shard).unwrap_or_default(),
         }
     }
 
-    /// As [`Cluster::check_growth`], for all shards of the keyspace with this id.
-    pub(crate) fn check_keyspace_growth(&self, id: GroupId) -> Result<(), NoRoom> {
-        // Jobs call this for each page of their data.
-        if self.rooms.full_member().is_none() {
-            return Ok(());
-        }
-        let entry = self.metadata.catalog.keyspaces.get(&id);
-        entry
-            .iter()
-            .flat_map(|entry| entry.groups(id))
-            .try_for_each(|shard| self.check_growth(shard))
+    /// Unlike the writes of clients, a copy must not make a small node pause. One that pauses
+    /// already gets no data.
+    fn check_memory(&self, replicas: &Configuration) -> Result<(), NoRoom> {
+        let full = self.rooms.memory.iter().find(|(id, room)| {
+            **room >= Room::AboveLimit && replicas.contains(**id) && !self.is_paused(**id)
+        });
+        full.map_or(Ok(()), |(id, _)| Err(NoRoom::Memory(self.name_of(*id))))
     }
 
     fn check_replicas(&self, replicas: &Configuration, has_leader: bool) -> Result<(), NoRoom> {
         match self.rooms.decide(replicas, has_leader) {
             Growth::Admitted => Ok(()),
-            Growth::Refused(full) => Err(NoRoom(self.name_of(full))),
+            Growth::Refused(full) => Err(NoRoom::Disk(self.name_of(full))),
         }
     }
 }
@@ -120,7 +150,7 @@ mod tests {
     use crate::Liveness;
     use quorate_membership::{ClusterMetadata, Member};
     use quorate_node::Rooms;
-    use quorate_node::declaration::Data;
+    use quorate_node::declaration::{Change, Data, Declarations};
     use std::collections::BTreeSet;
 
     fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
@@ -168,12 +198,44 @@ mod tests {
     }
 
     #[test]
+    fn a_job_stops_when_its_copy_takes_a_follower_beyond_its_memory_limit() {
+        let check = |data, memory| {
+            let mut cluster = cluster(&[], &[], &[]);
+            let (keyspaces, _) = Declarations::default().seed(&Declarations::default(), NodeId(5));
+            let bootstrap = MemberCommand::Bootstrap {
+                members: cluster.metadata.present.values().cloned().collect(),
+                bootstrap_id: 7,
+                hash_secret: 1,
+                keyspaces: Box::new(keyspaces),
+            };
+            let list = ClusterMetadata::default().apply(&bootstrap).unwrap();
+            let create = Change::Create { keyspace: Keyspace::plain("copy", data) };
+            let planned = create.plan(&list, NodeId(5)).unwrap();
+            let list = list.apply(&planned.change.unwrap().into()).unwrap();
+
+            let mut rooms = Rooms::default();
+            rooms.insert(NodeId(1), Room::Ample, memory);
+            cluster.rooms = rooms.into();
+            cluster.declarations = Declarations::of_catalog(&list.catalog).unwrap().into();
+            cluster.metadata = list.into();
+            cluster.check_keyspace_growth(planned.id)
+        };
+
+        for memory in [Room::AboveLimit, Room::Low] {
+            assert_eq!(check(Data::Redis, memory), Err(NoRoom::Memory("n1".to_owned())));
+        }
+        assert_eq!(check(Data::Redis, Room::Tight), Ok(()));
+        assert_eq!(check(Data::Redis, Room::Full), Ok(()), "it pauses");
+        assert_eq!(check(Data::Keys, Room::Low), Ok(()), "etcd keys are on disk");
+    }
+
+    #[test]
     fn a_new_keyspace_needs_room_for_a_majority_of_its_replicas() {
         let check = |full, replicas| {
             let wanted = Keyspace { replicas, ..Keyspace::plain("new", Data::Redis) };
             cluster(&vec![Room::Full; full], &[], &[]).check_room_for(&wanted)
         };
-        let refused = Err(NoRoom("n1".to_owned()));
+        let refused = Err(NoRoom::Disk("n1".to_owned()));
         assert_eq!([check(2, None), check(3, Some(3))], [Ok(()), Ok(())]);
         assert_eq!([check(3, None), check(4, Some(3))], [refused.clone(), refused]);
     }

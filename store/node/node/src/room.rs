@@ -14,7 +14,7 @@
 //! Source: ADR 68 and 74.
 
 use quorate_consensus::raft::Configuration;
-use quorate_types::{NodeId, bug, layout};
+use quorate_types::{GroupId, NodeId, bug, layout};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Room is ample from this fraction (1/n) of the reserve above the reserve. The log that is kept
@@ -31,6 +31,8 @@ pub enum Room {
     Ample,
     /// Little more than its reserve. It is not full, but cannot stand in for a replica that is.
     Tight,
+    /// As `Tight`, but its memory is above the limit. It may grow until it pauses.
+    AboveLimit,
     /// As much as `Tight`, but it was full, and its replica of the default keyspace still pauses.
     Recovering,
     /// Less than its reserve, but it has stored almost nothing since then. It does not pause yet.
@@ -49,6 +51,7 @@ layout! {
         4 = Exhausted,
         5 = Low,
         6 = Recovering,
+        7 = AboveLimit,
     }
 }
 
@@ -86,6 +89,8 @@ pub struct Rooms {
     pub memory: BTreeMap<NodeId, Room>,
     /// Those of them whose memory is full, while their disk is not.
     pub lacks_only_memory: BTreeSet<NodeId>,
+    /// The shards that must not move to this node now, because they do not fit into its memory.
+    pub refused_shards: BTreeSet<GroupId>,
 }
 
 /// Whether a shard accepts writes that add data. It always accepts the others.

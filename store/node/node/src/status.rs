@@ -82,6 +82,8 @@ pub struct ShardStatus {
     pub damage: Option<Damage>,
     /// Whether this replica ignores its leader, because its node is full.
     pub is_paused: bool,
+    /// Whether the shard must not move to this node now, because it does not fit into the memory.
+    pub refuses_copy: bool,
     /// Members that receive a snapshot, or entries from the disk. Only known to the leader.
     pub catching_up: Vec<CatchUp>,
     /// `None` if the shard has no leader.
@@ -121,6 +123,7 @@ impl ShardStatus {
             resigned: Vec::new(),
             damage: replica.status().is_damaged.then_some(Damage::Entries),
             is_paused: false,
+            refuses_copy: false,
             catching_up: Vec::new(),
             recovery: None,
         }

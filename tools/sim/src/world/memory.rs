@@ -12,7 +12,8 @@ use quorate_consensus::raft::Configuration;
 use quorate_control::Measurement;
 use quorate_node::{Growth, Replica, Room, Rooms};
 use quorate_redis_data::{ProcessMemory, ShardUsage};
-use quorate_types::{NodeId, Time, reach};
+use quorate_types::{GroupId, NodeId, Time, reach};
+use std::collections::BTreeMap;
 
 /// What a process without data needs.
 const EMPTY_BYTES: u64 = 256 << 10;
@@ -45,6 +46,13 @@ impl World {
         let process = has_limit.then_some(ProcessMemory { max, used });
         let measurement = Measurement { process, available_bytes: Some(max / 3 * 4), shards };
         running.monitor.on_memory(measurement, running.known.list());
+
+        let size = |(id, thread): (&GroupId, &ApplyThread)| {
+            Some((*id, thread.redis_status()?.memory_bytes))
+        };
+        let held: BTreeMap<_, _> = running.machines().iter().filter_map(size).collect();
+        let held_bytes = |shard| held.get(&shard).copied().unwrap_or(0);
+        running.monitor.disks_mut().admit_shards(measurement, running.known.list(), &held_bytes);
     }
 
     /// Checks that the system would kill no node for its data.

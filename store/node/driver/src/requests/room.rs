@@ -9,6 +9,7 @@ use quorate_node::declaration::{DEFAULT_GROUP, Data};
 use quorate_node::{Growth, Rooms};
 use quorate_redis_data::{Command, Group, ResourceLimit, ShardUsage};
 use quorate_types::{NodeId, RequestFailure};
+use std::collections::BTreeMap;
 
 /// A replica that keeps its shard from growing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +42,16 @@ impl Handle {
         let metadata = self.metadata();
         let monitor = &self.inner.shared.monitor;
         meter.set_allowance(monitor.with(|monitor| monitor.on_memory(measurement, &metadata)));
+
+        // The sizes are read first, so that no other lock is taken under that of the monitor.
+        let registry = self.inner.registry.load();
+        let measured = registry.shards.iter().filter(|(id, _)| metadata.usage.contains_key(id));
+        let held: BTreeMap<_, _> =
+            measured.map(|(id, shard)| (*id, shard.group.redis().status.memory_bytes)).collect();
+        let held_bytes = |shard| held.get(&shard).copied().unwrap_or(0);
+        monitor.with(|monitor| {
+            monitor.disks_mut().admit_shards(measurement, &metadata, &held_bytes);
+        });
     }
 }
 

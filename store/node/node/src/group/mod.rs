@@ -196,6 +196,7 @@ impl Group {
             followers: self.raft.followers(),
             damage: self.damage(),
             is_paused: self.is_paused(),
+            refuses_copy: self.refuses_copy(),
             catching_up: self.raft.catching_up(),
             recovery: Some(self.report()),
         }
@@ -251,6 +252,14 @@ impl Group {
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.pause.is_paused(&self.raft)
+    }
+
+    /// Whether this node takes no copy yet, because it lacks the memory. Its leader sees a learner
+    /// that is down, and keeps the old replicas. A replica that may count for a quorum never waits.
+    fn refuses_copy(&self) -> bool {
+        self.reachability.rooms().refused_shards.contains(&self.id)
+            && !self.raft.configuration().contains(self.raft.id())
+            && !self.raft.is_installing()
     }
 
     fn is_cut_off(&self) -> bool {
@@ -729,7 +738,9 @@ impl Group {
             coverage_points::REQUEST_LATE.reach();
             return;
         }
-        if self.pause.ignores(&self.raft, &message.body) {
+        if self.pause.ignores(&self.raft, &message.body)
+            || self.refuses_copy() && message.body.is_of_leader()
+        {
             return;
         }
 

@@ -43,7 +43,7 @@ impl Pause {
         self.is_spared = match self.room {
             Room::Ample => false,
             // Without this margin, the first entries after a pause would begin the next one.
-            Room::Tight | Room::Recovering | Room::Low => {
+            Room::Tight | Room::AboveLimit | Room::Recovering | Room::Low => {
                 self.is_spared && rooms.has_ample_quorum(replicas)
             }
             Room::Full | Room::Exhausted => rooms.pauses(replicas, raft.id()),

@@ -70,7 +70,9 @@ impl Pause {
         self.is_spared = match self.room {
             Room::Ample => false,
             // Without this margin, the first updates after a pause would begin the next one.
-            Room::Tight | Room::Recovering | Room::Low => self.is_spared && can_continue,
+            Room::Tight | Room::AboveLimit | Room::Recovering | Room::Low => {
+                self.is_spared && can_continue
+            }
             Room::Full | Room::Exhausted => {
                 replicas.contains(config.node) && can_continue && !must_stay
             }
