@@ -132,6 +132,14 @@ impl Dataset {
         )))
     }
 
+    /// About how many bytes [`Dataset::load`] reads from these tables.
+    ///
+    /// # Errors
+    /// As [`Dataset::load`].
+    pub fn stored_len_bytes(tables: &dyn Read) -> Result<u64, TableError> {
+        rows::stored_len_bytes(tables)
+    }
+
     /// How many chunks the state should be loaded in, so that each needs little memory.
     ///
     /// # Errors

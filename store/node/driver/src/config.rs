@@ -5,6 +5,7 @@ use quorate_membership::Member;
 use quorate_membership::failure_detector::PhiThreshold;
 use quorate_node::declaration::Declarations;
 use quorate_node::{EntryId, MaintenanceOptions};
+use quorate_recovery::LoadProgress;
 use quorate_redis_data::MemoryMeter;
 use quorate_tls::TlsOptions;
 use quorate_trace::Tracer;
@@ -87,6 +88,8 @@ pub struct NodeConfig {
     /// The memory of the machine or container, in bytes. A start does not load more data than fits
     /// into it. `None`: it is unknown.
     pub available_memory_bytes: Option<u64>,
+    /// Shows other threads how much data the start has loaded.
+    pub load_progress: Arc<LoadProgress>,
     /// How many files and sockets the node may open, without those of its clients. `None`: as many
     /// as it needs.
     pub open_files_max: Option<usize>,

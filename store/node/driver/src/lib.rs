@@ -72,7 +72,9 @@ pub use quorate_membership::Member;
 pub use quorate_membership::failure_detector::{MemberState, PhiThreshold};
 pub use quorate_node::links::LinkStatus;
 pub use quorate_node::{AutoCompaction, EntryId, MaintenanceOptions};
-pub use quorate_recovery::{OpenError, RESTORED, RestoreError, RestoredData};
+pub use quorate_recovery::{
+    LoadCounts, LoadProgress, OpenError, RESTORED, RestoreError, RestoredData,
+};
 pub use quorate_router::{
     BackupFailure, BackupStep, ReplyBudget, RoutedResponse, SeenUpdates, ShardPositions,
 };

@@ -211,7 +211,7 @@ impl CatalogFollower {
                 }
                 // It has never run here, so it has no log to continue.
                 None => self.opener.open(
-                    keyspace,
+                    &[keyspace],
                     &mut Log::Memory,
                     &mut shards,
                     &mut now,

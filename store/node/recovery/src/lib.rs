@@ -17,7 +17,7 @@
 //!   confirmed.
 //!
 //! This crate reads no clock, generates no random numbers and starts no threads. The caller
-//! provides times and seeds.
+//! provides times and seeds, and runs the tasks that load the shards.
 
 #![forbid(unsafe_code)]
 
@@ -28,6 +28,7 @@ mod catalog;
 mod copies;
 mod error;
 mod load_limit;
+mod load_progress;
 mod log;
 mod open;
 mod opened;
@@ -44,9 +45,10 @@ pub use catalog::{AwaitedCatalog, CatalogFollower, CatalogUpdate};
 pub use copies::{allow_move, fork};
 pub use error::OpenError;
 pub use load_limit::LoadLimit;
+pub use load_progress::{LoadCounts, LoadProgress};
 pub use log::Log;
 pub use open::{Opened, open, open_ephemeral};
 pub use opened::{OpenedGroup, OpenedReplica};
-pub use plan::Plan;
+pub use plan::{LoadTask, Plan, load_in_turn};
 pub use restored::{RESTORED, RestoreError, RestoredData, restore};
 pub use runs::{PeerRuns, RUNS_MAX, RunRefusal, SILENCE};

@@ -3,14 +3,16 @@
 //! **Problem:** the system kills such a process, without a word in its log, and a supervisor starts
 //! it again. The size of the tables does not say how much memory their data needs.
 //!
-//! **Idea:** the rows of Redis data pass a meter while they are loaded. At the limit, the read
-//! fails, and everything that was loaded is dropped.
+//! **Idea:** the rows of Redis data pass a meter while they are loaded. At the limit, the reads
+//! of all shards fail, and everything that was loaded is dropped. The same meter counts the
+//! progress.
 //!
 //! **Invariant:** this failure never counts as damage, so the files stay as they are.
 //!
 //! Source: ADR 74.
 
 use crate::error::OpenError;
+use crate::load_progress::KeyspaceProgress;
 use quorate_redis_data::{MemoryMeter, usable_memory_bytes};
 use quorate_table::{
     Batch, Bounds, Direction, DiskRoom, Persist, Read, Rows, Snapshot, TableError, TableId, Tables,
@@ -34,69 +36,78 @@ pub struct LoadLimit {
     pub available_bytes: u64,
 }
 
-/// The loading of one start. `None` without a limit, and after the start.
-pub(crate) struct Loading(Option<Arc<Progress>>);
+/// The loading of one start. `None` after the start.
+pub(crate) struct Loading(Option<Arc<Reads>>);
 
-struct Progress {
-    limit: LoadLimit,
-    /// How much may be read until the next measurement.
-    unmeasured_bytes: AtomicUsize,
+/// What all threads of a start share.
+struct Reads {
+    limit: Option<LoadLimit>,
+    /// The size of all rows so far. It wraps around.
+    read_bytes: AtomicUsize,
     is_exceeded: AtomicBool,
     has_ended: AtomicBool,
 }
 
 impl Loading {
     pub fn begin(limit: Option<LoadLimit>) -> Loading {
-        Loading(limit.map(|limit| {
-            Arc::new(Progress {
-                limit,
-                unmeasured_bytes: AtomicUsize::new(0),
-                is_exceeded: AtomicBool::new(false),
-                has_ended: AtomicBool::new(false),
-            })
-        }))
+        Loading(Some(Arc::new(Reads {
+            limit,
+            read_bytes: AtomicUsize::new(0),
+            is_exceeded: AtomicBool::new(false),
+            has_ended: AtomicBool::new(false),
+        })))
     }
 
-    /// The same tables. Until [`Loading::end`], their reads fail at the limit.
-    pub fn watch(&self, tables: Box<dyn Tables>) -> Box<dyn Tables> {
-        match &self.0 {
-            Some(progress) => Box::new(Watched { inner: tables, progress: progress.clone() }),
-            None => tables,
-        }
+    pub fn has_ended(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// The same tables. Until [`Loading::end`], their reads count for `progress`, and fail at the
+    /// limit.
+    pub fn watch(
+        &self,
+        tables: Box<dyn Tables>,
+        progress: &Arc<KeyspaceProgress>,
+    ) -> Box<dyn Tables> {
+        let Some(reads) = self.0.clone() else { return tables };
+        Box::new(Watched { inner: tables, reads, progress: progress.clone() })
     }
 
     /// Fails if a read has failed because of the limit.
     pub fn check(&self, keyspace: &str) -> Result<(), OpenError> {
-        match &self.0 {
-            Some(progress) if progress.is_exceeded.load(Ordering::Relaxed) => {
-                let available_bytes = progress.limit.available_bytes;
+        let exceeded = self.0.as_ref().filter(|reads| reads.is_exceeded.load(Ordering::Relaxed));
+        match exceeded.and_then(|reads| reads.limit.as_ref()) {
+            Some(&LoadLimit { available_bytes, .. }) => {
                 Err(OpenError::NoMemory { keyspace: keyspace.to_owned(), available_bytes })
             }
-            _ => Ok(()),
+            None => Ok(()),
         }
     }
 
     pub fn end(&mut self) {
-        if let Some(progress) = self.0.take() {
-            progress.has_ended.store(true, Ordering::Relaxed);
+        if let Some(reads) = self.0.take() {
+            reads.has_ended.store(true, Ordering::Relaxed);
         }
     }
 }
 
-impl Progress {
+impl Reads {
     /// Counts a row that was read.
     fn count(&self, len_bytes: usize) -> Result<(), TableError> {
+        let Some(limit) = &self.limit else { return Ok(()) };
         let len_bytes = len_bytes + ROW_BYTES;
-        let left = self.unmeasured_bytes.load(Ordering::Relaxed).checked_sub(len_bytes);
-        self.unmeasured_bytes.store(left.unwrap_or(MEASURED_BYTES), Ordering::Relaxed);
-        if left.is_some() {
-            return Ok(());
+        let before = self.read_bytes.fetch_add(len_bytes, Ordering::Relaxed);
+
+        if before == 0 || before % MEASURED_BYTES + len_bytes >= MEASURED_BYTES {
+            let usable_bytes = usable_memory_bytes(limit.available_bytes);
+            let process = limit.meter.measure();
+            if process.is_some_and(|process| process.used > usable_bytes.max(process.max)) {
+                self.is_exceeded.store(true, Ordering::Relaxed);
+            }
         }
 
-        let usable_bytes = usable_memory_bytes(self.limit.available_bytes);
-        let process = self.limit.meter.measure();
-        if process.is_some_and(|process| process.used > usable_bytes.max(process.max)) {
-            self.is_exceeded.store(true, Ordering::Relaxed);
+        // A shard that fails frees its memory. The others must not continue with that.
+        if self.is_exceeded.load(Ordering::Relaxed) {
             return Err(TableError::Io { detail: "the memory is used up".into() });
         }
         Ok(())
@@ -106,12 +117,18 @@ impl Progress {
 /// Tables, or one of their snapshots.
 struct Watched<T> {
     inner: T,
-    progress: Arc<Progress>,
+    reads: Arc<Reads>,
+    progress: Arc<KeyspaceProgress>,
 }
 
 impl<T> Watched<T> {
     fn is_loading(&self) -> bool {
-        !self.progress.has_ended.load(Ordering::Relaxed)
+        !self.reads.has_ended.load(Ordering::Relaxed)
+    }
+
+    fn count(&self, len_bytes: usize) -> Result<(), TableError> {
+        self.progress.on_read(len_bytes);
+        self.reads.count(len_bytes)
     }
 }
 
@@ -119,7 +136,7 @@ impl<T: Deref<Target: Read>> Read for Watched<T> {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
         let value = self.inner.get(table, key)?;
         if let Some(value) = value.as_ref().filter(|_| self.is_loading()) {
-            self.progress.count(value.len())?;
+            self.count(value.len())?;
         }
         Ok(value)
     }
@@ -131,7 +148,7 @@ impl<T: Deref<Target: Read>> Read for Watched<T> {
         }
         Box::new(rows.map(|row| {
             let (key, value) = row?;
-            self.progress.count(key.len() + value.len())?;
+            self.count(key.len() + value.len())?;
             Ok((key, value))
         }))
     }
@@ -154,7 +171,7 @@ impl Tables for Watched<Box<dyn Tables>> {
         if !self.is_loading() {
             return inner;
         }
-        Arc::new(Watched { inner, progress: self.progress.clone() })
+        Arc::new(Watched { inner, reads: self.reads.clone(), progress: self.progress.clone() })
     }
 
     fn persist_handle(&self) -> Arc<dyn Persist> {

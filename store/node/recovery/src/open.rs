@@ -50,6 +50,7 @@ pub fn open(
     now: impl FnMut() -> Time,
     seed: impl FnMut() -> u64,
 ) -> Result<Opened, OpenError> {
+    plan.load_progress.clear();
     let mut data_dir = DataDir::open(disk.as_ref(), path)?;
     let cluster = plan.cluster;
     let node = plan.me;
@@ -185,9 +186,8 @@ fn open_keyspaces(
     // The default keyspace comes first, because it contains the catalog of the others.
     let mut shards = Shards::default();
     let mut declarations = Declarations::default();
-    for keyspace in declarations.iter() {
-        opener.open(keyspace, &mut log, &mut shards, &mut now, &mut seed)?;
-    }
+    let first: Vec<_> = declarations.iter().collect();
+    opener.open(&first, &mut log, &mut shards, &mut now, &mut seed)?;
     let default = &mut shards.groups[0];
     check_sole_copy(default.group.raft())?;
     let Machine::Keys(machine) = &mut default.machine else {
@@ -229,11 +229,9 @@ fn open_keyspaces(
         default.group.set_up(&default.keyspace, opener.turns.clone());
     }
 
-    for keyspace in declarations.hosted().filter(|keyspace| keyspace.id != DEFAULT_GROUP) {
-        let opened = opener.open(keyspace, &mut log, &mut shards, &mut now, &mut seed);
-        opener.loading.check(&keyspace.name)?;
-        opened?;
-    }
+    let others: Vec<_> =
+        declarations.hosted().filter(|keyspace| keyspace.id != DEFAULT_GROUP).collect();
+    opener.open(&others, &mut log, &mut shards, &mut now, &mut seed)?;
     opener.loading.end();
     let Shards { groups, replicas } = shards;
     skipped::check(&opener.plan.crash_recovery.newly_skipped, &groups, &replicas)?;

@@ -1,10 +1,14 @@
-//! Opens the shards of a keyspace from their tables and their log.
+//! Opens the shards of keyspaces from their tables and their log.
+//!
+//! Most of the time goes into loading Redis data. That step has one task for each shard, and the
+//! caller may run them in parallel. Tasks use neither the log, nor the clock, nor the seeds.
 
 use crate::error::OpenError;
 use crate::load_limit::Loading;
+use crate::load_progress::KeyspaceProgress;
 use crate::log::Log;
 use crate::opened::{OpenedGroup, OpenedReplica};
-use crate::plan::Plan;
+use crate::plan::{LoadTask, Plan, load_in_turn};
 use crate::shard_tables;
 use quorate_consensus::raft::{
     CompactedTerms, Configuration, HardState, LogWrite, Loss, LossKind, Payload, Raft, Restored,
@@ -18,7 +22,7 @@ use quorate_node::{
     EntryId, Group, KeysMachine, Machine, Offers, RangeEnd, RecoveredLog, RecoveredReplica,
     RedisMachine, RedisOptions, Replica, ReplicaOptions, SoleLeader, StoredState, TableSpace,
 };
-use quorate_redis_data::HashSeed;
+use quorate_redis_data::{Dataset, HashSeed};
 use quorate_storage::wal::UNKNOWN_GROUPS;
 use quorate_storage::{Gap, Gaps, Recovered, RecoveredGroup};
 use quorate_table::{Engine, Salvage, ShardEngine, ShardedTables, TableError, Tables};
@@ -40,6 +44,22 @@ struct OpenedMachine {
     redis_seed: u64,
     sole_leader: SoleLeader,
     range_end: RangeEnd,
+}
+
+/// A shard whose data is in memory.
+enum Loaded {
+    Machine(OpenedMachine),
+    /// With what its log needs before it runs.
+    Replica(Box<Replica>, LogWrite),
+}
+
+/// Loads the data of one shard.
+type Load<T> = Box<dyn FnOnce() -> Result<T, TableError> + Send>;
+
+/// A keyspace to open, and a seed for each of its shards.
+struct Seeded<'a> {
+    keyspace: &'a Keyspace,
+    seeds: Vec<u64>,
 }
 
 /// All shards share one log, which knows what it has lost. So a shard without a log or a loss has
@@ -99,72 +119,148 @@ impl Opener {
         self.recovered.keys().copied()
     }
 
-    /// Adds the shards of `keyspace` to `shards`. What they append to `log` must be durable before
+    /// Adds the shards of `keyspaces` to `shards`. What they append to `log` must be durable before
     /// they run.
     pub(crate) fn open(
         &mut self,
-        keyspace: &Keyspace,
+        keyspaces: &[&Keyspace],
         log: &mut Log,
         shards: &mut Shards,
         now: &mut impl FnMut() -> Time,
         seed: &mut impl FnMut() -> u64,
     ) -> Result<(), OpenError> {
-        if let Some(recorder) = &self.plan.crash_recovery.recorder {
-            recorder.on_open(keyspace);
+        let mut all = Vec::new();
+        for keyspace in keyspaces {
+            self.prepare_logs(keyspace, log)?;
+            let seeds = keyspace.shards().iter().map(|_| seed()).collect();
+            all.push(Seeded { keyspace, seeds });
         }
 
-        let ids = keyspace.shards();
-        // The log has lost records of unknown shards. Each shard without a log may be one of them.
-        if let Some(unknown) = &self.unknown {
-            for id in &ids {
-                if let Entry::Vacant(vacant) = self.recovered.entry(*id) {
-                    log.append(*id, &vacant.insert(unknown.clone()).promises())?;
+        let results = self.load(&all, now)?;
+        for (seeded, result) in all.iter().zip(results) {
+            let keyspace = seeded.keyspace;
+            let loaded = self.repair(seeded, result, now)?;
+            for (id, shard) in keyspace.shards().into_iter().zip(loaded) {
+                match shard {
+                    Loaded::Machine(machine) => {
+                        shards.groups.push(self.group_of(keyspace, id, machine, log, now)?);
+                    }
+                    Loaded::Replica(replica, write) => {
+                        self.recovered.remove(&id);
+                        if write != LogWrite::default() {
+                            log.append(id, &write)?;
+                        }
+                        let keyspace = keyspace.clone();
+                        shards.replicas.push(OpenedReplica { keyspace, replica: *replica });
+                    }
                 }
             }
-        }
-
-        if keyspace.level.has_leader() {
-            let seeds: Vec<u64> = ids.iter().map(|_| seed()).collect();
-            let machines = self.with_repair(keyspace, &mut |this| {
-                ids.iter()
-                    .zip(&seeds)
-                    .map(|(id, seed)| this.machine(keyspace, *id, now, *seed))
-                    .collect()
-            })?;
-            for (id, machine) in ids.into_iter().zip(machines) {
-                shards.groups.push(self.group_of(keyspace, id, machine, log, now)?);
-            }
-            return Ok(());
-        }
-
-        let replicas = self.with_repair(keyspace, &mut |this| {
-            let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
-            let tables = shard_tables::opened(&this.engine, keyspace).map_err(failed)?;
-            ids.iter()
-                .zip(tables)
-                .map(|(id, tables)| {
-                    let tables = this.loading.watch(tables);
-                    this.replica(keyspace, *id, tables, now, seed()).map_err(failed)
-                })
-                .collect()
-        })?;
-        for (replica, write) in replicas {
-            self.recovered.remove(&replica.id());
-            if write != LogWrite::default() {
-                log.append(replica.id(), &write)?;
-            }
-            shards.replicas.push(OpenedReplica { keyspace: keyspace.clone(), replica });
         }
         Ok(())
     }
 
-    /// Calls `open`. If that meets damage, keeps only the shards whose rows can be read, and then
-    /// none.
-    fn with_repair<T>(
+    fn prepare_logs(&mut self, keyspace: &Keyspace, log: &mut Log) -> Result<(), OpenError> {
+        if let Some(recorder) = &self.plan.crash_recovery.recorder {
+            recorder.on_open(keyspace);
+        }
+
+        // The log has lost records of unknown shards. Each shard without a log may be one of them.
+        if let Some(unknown) = &self.unknown {
+            for id in keyspace.shards() {
+                if let Entry::Vacant(vacant) = self.recovered.entry(id) {
+                    log.append(id, &vacant.insert(unknown.clone()).promises())?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads the shards of all keyspaces together, and returns a result for each keyspace. Fails as
+    /// a whole only if the memory is used up.
+    fn load(
         &mut self,
-        keyspace: &Keyspace,
-        open: &mut dyn FnMut(&mut Opener) -> Result<Vec<T>, OpenError>,
-    ) -> Result<Vec<T>, OpenError> {
+        all: &[Seeded<'_>],
+        now: &mut impl FnMut() -> Time,
+    ) -> Result<Vec<Result<Vec<Loaded>, OpenError>>, OpenError> {
+        let mut loads: Vec<_> = all.iter().map(|seeded| self.loads_of(seeded, now)).collect();
+
+        // Each task has its own place for its result, so their order does not matter.
+        let shard_count = loads.iter().flatten().map(Vec::len).sum();
+        let mut places: Vec<_> = std::iter::repeat_with(|| None).take(shard_count).collect();
+        let each = loads.iter_mut().flatten().flat_map(std::mem::take);
+        let tasks = each
+            .zip(&mut places)
+            .map(|(load, place)| -> LoadTask<'_> { Box::new(move || *place = Some(load())) });
+        // The keyspaces that a running node opens are new, and have nothing to load.
+        let run = if self.loading.has_ended() { load_in_turn } else { self.plan.run_load_tasks };
+        run(tasks.collect());
+
+        let mut places = places.into_iter().map(|place| place.expect("all tasks have run"));
+        let mut results = Vec::new();
+        for (Seeded { keyspace, seeds }, prepared) in all.iter().zip(loads) {
+            let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
+            let result = prepared.and_then(|_| {
+                let shards: Vec<_> = places.by_ref().take(seeds.len()).collect();
+                shards.into_iter().collect::<Result<_, _>>().map_err(failed)
+            });
+            if result.is_err() {
+                self.loading.check(&keyspace.name)?;
+            }
+            results.push(result);
+        }
+
+        // A shard may have ignored a read that has failed.
+        all.last().map_or(Ok(()), |last| self.loading.check(&last.keyspace.name))?;
+        Ok(results)
+    }
+
+    /// Opens the tables of a keyspace, and returns what remains to be done for each shard.
+    fn loads_of(
+        &mut self,
+        Seeded { keyspace, seeds }: &Seeded<'_>,
+        now: &mut impl FnMut() -> Time,
+    ) -> Result<Vec<Load<Loaded>>, OpenError> {
+        // etcd keys stay on disk, and a running node reports no progress.
+        let progress = if keyspace.data == Data::Keys || self.loading.has_ended() {
+            Arc::default()
+        } else {
+            self.plan.load_progress.add(keyspace.id, seeds.len() as u64)
+        };
+        let shards = keyspace.shards().into_iter().zip(seeds.iter().copied());
+
+        let mut loads: Vec<Load<Loaded>> = Vec::new();
+        if keyspace.level.has_leader() {
+            for (id, seed) in shards {
+                let load = self.machine(keyspace, id, now, seed, &progress)?;
+                loads.push(Box::new(move || load().map(Loaded::Machine)));
+            }
+        } else {
+            let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
+            let all_tables = shard_tables::opened(&self.engine, keyspace).map_err(failed)?;
+            // Each shard reports the size of the files that all of them share.
+            progress.expect(all_tables.first().map_or(0, |tables| tables.len_bytes()));
+            for ((id, seed), tables) in shards.zip(all_tables) {
+                let tables = self.loading.watch(tables, &progress);
+                loads.push(self.replica(keyspace, id, tables, now, seed).map_err(failed)?);
+            }
+        }
+
+        assert_eq!(loads.len(), seeds.len(), "each shard has one task");
+        let counted = |load: Load<Loaded>| -> Load<Loaded> {
+            let progress = progress.clone();
+            Box::new(move || load().inspect(|_| progress.on_shard_loaded()))
+        };
+        Ok(loads.into_iter().map(counted).collect())
+    }
+
+    /// If `result` has met damage, keeps only the shards whose rows can be read, and then none.
+    fn repair(
+        &mut self,
+        seeded: &Seeded<'_>,
+        mut result: Result<Vec<Loaded>, OpenError>,
+        now: &mut impl FnMut() -> Time,
+    ) -> Result<Vec<Loaded>, OpenError> {
+        let keyspace = seeded.keyspace;
         let missing = self.missing.clone();
         let on_lost = |shard, rows: &dyn Tables| {
             if !keyspace.level.has_leader() {
@@ -173,20 +269,20 @@ impl Opener {
         };
         let salvages: [Salvage<'_>; 2] =
             [&|old, new| shard_tables::copy_readable(keyspace, old, new, &on_lost), &|_, _| Ok(())];
+
         for salvage in salvages {
-            let opened = open(self);
-            let Some(damage) = opened.as_ref().err().and_then(OpenError::table_damage) else {
-                return opened;
+            let Some(damage) = result.as_ref().err().and_then(OpenError::table_damage) else {
+                break;
             };
             self.damage.push(damage);
             self.spaces.remove(&keyspace.id);
             let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
             self.engine.set_aside(&keyspace.id.0.to_string(), salvage).map_err(failed)?;
+            result = self.load(std::slice::from_ref(seeded), now)?.remove(0);
         }
-        open(self)
+        result
     }
 
-    /// The replica, and what its log needs before it runs.
     fn replica(
         &self,
         keyspace: &Keyspace,
@@ -194,7 +290,7 @@ impl Opener {
         tables: Box<dyn Tables>,
         now: &mut impl FnMut() -> Time,
         seed: u64,
-    ) -> Result<(Replica, LogWrite), TableError> {
+    ) -> Result<Load<Loaded>, TableError> {
         let stored = Replica::secure_rows(&*tables)?;
         let recovered = self.recovered.get(&id).cloned().unwrap_or_default();
         let (_, last) = recovered.last();
@@ -248,9 +344,13 @@ impl Opener {
             min_incarnation,
             guard,
         };
-        let mut replica = Replica::open(options, recovered, now(), seed)?;
-        replica.follow_restrictions(keyspace);
-        Ok((replica, write))
+        let now = now();
+        let keyspace = keyspace.clone();
+        Ok(Box::new(move || {
+            let mut replica = Replica::open(options, recovered, now, seed)?;
+            replica.follow_restrictions(&keyspace);
+            Ok(Loaded::Replica(Box::new(replica), write))
+        }))
     }
 
     pub(crate) fn group(
@@ -261,7 +361,9 @@ impl Opener {
         now: &mut impl FnMut() -> Time,
         seed: u64,
     ) -> Result<OpenedGroup, OpenError> {
-        let machine = self.machine(keyspace, id, now, seed)?;
+        let load = self.machine(keyspace, id, now, seed, &Arc::default())?;
+        let machine = load()
+            .map_err(|source| OpenError::Tables { keyspace: keyspace.name.clone(), source })?;
         self.group_of(keyspace, id, machine, log, now)
     }
 
@@ -271,18 +373,34 @@ impl Opener {
         id: GroupId,
         now: &mut impl FnMut() -> Time,
         seed: u64,
-    ) -> Result<OpenedMachine, OpenError> {
+        progress: &Arc<KeyspaceProgress>,
+    ) -> Result<Load<OpenedMachine>, OpenError> {
         let mut rng = Rng::new(seed).fork();
         let redis_seed = rng.next_u64();
         let sole_leader = SoleLeader::default();
         let range_end = RangeEnd::default();
-        let machine = match keyspace.data {
-            Data::Keys => self.keys_machine(keyspace, id, now, seed)?,
+        let load: Load<Machine> = match keyspace.data {
+            Data::Keys => {
+                let machine = self.keys_machine(keyspace, id, now, seed)?;
+                Box::new(move || Ok(machine))
+            }
             Data::Redis => {
-                self.redis_machine(keyspace, id, sole_leader.clone(), range_end.clone(), rng)?
+                let options = RedisOptions {
+                    me: self.plan.me,
+                    group: id,
+                    databases: DATABASES_MAX,
+                    hash_seed: HashSeed::of_keyspace(self.hash_secret, keyspace.id),
+                    keyspace: keyspace.clone(),
+                    sole_leader: sole_leader.clone(),
+                    range_end: range_end.clone(),
+                    rng,
+                };
+                self.redis_machine(options, progress)?
             }
         };
-        Ok(OpenedMachine { machine, seed, redis_seed, sole_leader, range_end })
+        Ok(Box::new(move || {
+            Ok(OpenedMachine { machine: load()?, seed, redis_seed, sole_leader, range_end })
+        }))
     }
 
     fn group_of(
@@ -364,40 +482,28 @@ impl Opener {
 
     fn redis_machine(
         &mut self,
-        keyspace: &Keyspace,
-        group: GroupId,
-        sole_leader: SoleLeader,
-        range_end: RangeEnd,
-        rng: Rng,
-    ) -> Result<Machine, OpenError> {
+        options: RedisOptions,
+        progress: &Arc<KeyspaceProgress>,
+    ) -> Result<Load<Machine>, OpenError> {
+        let keyspace = &options.keyspace;
         let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
         let (tables, offers) = match self.spaces.entry(keyspace.id) {
             Entry::Occupied(space) => space.into_mut(),
             Entry::Vacant(space) => {
                 let tables = self.engine.open(&keyspace.id.0.to_string()).map_err(failed)?;
-                let tables = shard_tables::divide(keyspace, self.loading.watch(tables));
+                let tables = shard_tables::divide(keyspace, self.loading.watch(tables, progress));
                 space.insert((tables.map_err(failed)?, Offers::default()))
             }
         };
-        let me = self.plan.me;
-        let keyspace = keyspace.clone();
-        let hash_seed = HashSeed::of_keyspace(self.hash_secret, keyspace.id);
-        let options = RedisOptions {
-            me,
-            group,
-            databases: DATABASES_MAX,
-            hash_seed,
-            keyspace,
-            sole_leader,
-            range_end,
-            rng,
-        };
-        let machine = RedisMachine::open(
-            ShardEngine::new(tables, group.number() as u8),
-            offers.clone(),
-            options,
-        );
-        Ok(Machine::Redis(Box::new(machine.map_err(failed)?)))
+
+        let number = options.group.number() as u8;
+        progress.expect(Dataset::stored_len_bytes(&*tables.shard(number)).map_err(failed)?);
+
+        let engine = ShardEngine::new(tables, number);
+        let offers = offers.clone();
+        Ok(Box::new(move || {
+            Ok(Machine::Redis(Box::new(RedisMachine::open(engine, offers, options)?)))
+        }))
     }
 
     /// The initial state of the Raft core: the recovered log, based on the state in the tables.

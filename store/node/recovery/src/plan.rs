@@ -1,6 +1,7 @@
 //! The settings for opening a node.
 
 use crate::load_limit::LoadLimit;
+use crate::load_progress::LoadProgress;
 use quorate_consensus::raft::Config;
 use quorate_kv::KvOptions;
 use quorate_kv::watch::HubOptions;
@@ -8,6 +9,17 @@ use quorate_leaderless as leaderless;
 use quorate_node::CrashRecovery;
 use quorate_storage::BootstrapRecord;
 use quorate_types::{ClusterId, NodeId};
+use std::sync::Arc;
+
+/// Loads one shard.
+pub type LoadTask<'a> = Box<dyn FnOnce() + Send + 'a>;
+
+/// Runs the tasks one after the other, on the calling thread.
+pub fn load_in_turn(tasks: Vec<LoadTask<'_>>) {
+    for task in tasks {
+        task();
+    }
+}
 
 /// The settings that are needed to open a node.
 #[derive(Clone, Debug)]
@@ -45,4 +57,8 @@ pub struct Plan {
     pub crash_recovery: CrashRecovery,
     /// `None`: a start loads all Redis data, however large it is.
     pub load_limit: Option<LoadLimit>,
+    /// Shows other threads how far the start is.
+    pub load_progress: Arc<LoadProgress>,
+    /// Runs all tasks, in any order and on any threads. The opened node does not depend on that.
+    pub run_load_tasks: fn(Vec<LoadTask<'_>>),
 }

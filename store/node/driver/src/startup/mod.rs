@@ -5,10 +5,11 @@
 //! | `node_identity` | finds the member id: in the data directory, from the cluster, or in the options |
 //! | `crash_loop`, `crash_file` | notice a crash, and record the log entry at which it happens |
 //! | `open` | opens, restores or forks the data directory with `quorate-recovery` |
+//! | `load_threads` | loads the shards in parallel |
 //! | `start` | starts all threads, and stops them in order |
 //!
-//! **Threads.** This runs on the thread of its caller. The thread `load` opens the data, and then
-//! ends. The thread `disk` checks the free space until the node stops.
+//! **Threads.** This runs on the thread of its caller. The threads `load` open the data, and then
+//! end. The thread `disk` checks the free space until the node stops.
 //!
 //! **Locks.** `Running::host` comes before all other locks of the node. The thread `catalog` holds
 //! it while it waits for the executors and the log, so these never take it. `CrashFile::shards`
@@ -17,6 +18,7 @@
 
 pub(crate) mod crash_file;
 pub(crate) mod crash_loop;
+pub(crate) mod load_threads;
 pub(crate) mod node_identity;
 pub(crate) mod open;
 pub(crate) mod start;

@@ -4,7 +4,9 @@
 use crate::config::NodeConfig;
 use crate::maintenance::members_file;
 use crate::start_error::StartError;
-use crate::transport::{Discovery, DiscoveryError, PeerSecurity, Seeker, discover, overhear};
+use crate::transport::{
+    Discovery, DiscoveryError, PeerSecurity, Seeker, announce_failed_start, discover, overhear,
+};
 use quorate_membership::Member;
 use quorate_recovery::OpenError;
 use quorate_storage::{DataDir, Disk, History, Identity};
@@ -145,6 +147,21 @@ impl NodeIdentity {
             History { damage: history.damage, ..History::default() },
             directory,
         )
+    }
+
+    /// Tells the other members that this one stays away. After a clean shutdown, they would expect
+    /// it back for some minutes.
+    pub fn report_failed_start(
+        &self,
+        config: &NodeConfig,
+        disk: &dyn Disk,
+        security: &PeerSecurity,
+    ) {
+        let stored = identity(config, disk).ok().flatten();
+        let history = stored.map(|stored| stored.history).unwrap_or_default();
+        let cluster = history.fork.unwrap_or(self.cluster);
+        let own = config.me().map_or("", Member::peer_address);
+        announce_failed_start(&peers(config, &history.peers), cluster, self.me, own, security);
     }
 
     /// Gives the data directory to the member that was found.

@@ -2,6 +2,7 @@
 
 use crate::clock::Clock;
 use crate::config::{NodeConfig, StorageOptions};
+use crate::startup::load_threads::load_in_parallel;
 use crate::startup::node_identity::NodeIdentity;
 use quorate_consensus::raft::Config;
 use quorate_kv::KvOptions;
@@ -43,6 +44,8 @@ pub fn open(
             .clone()
             .zip(config.available_memory_bytes)
             .map(|(meter, available_bytes)| LoadLimit { meter, available_bytes }),
+        load_progress: config.load_progress.clone(),
+        run_load_tasks: load_in_parallel,
         ..plan(config, own.cluster, own.me, &own.initial_voters)
     };
     let now = || clock.now();
@@ -122,6 +125,8 @@ fn plan(config: &NodeConfig, cluster: ClusterId, me: NodeId, members: &[NodeId])
         allows_data_loss: config.allows_data_loss,
         crash_recovery: CrashRecovery::default(),
         load_limit: None,
+        load_progress: Arc::default(),
+        run_load_tasks: quorate_recovery::load_in_turn,
     }
 }
 

@@ -27,6 +27,7 @@ use crate::runtime::threads::Threads;
 use crate::start_error::StartError;
 use crate::startup::crash_file::CrashFile;
 use crate::startup::crash_loop;
+use crate::startup::load_threads::on_own_thread;
 use crate::startup::node_identity::{NodeIdentity, check_address};
 use crate::startup::open::open;
 use crate::transport::PeerSecurity;
@@ -72,20 +73,6 @@ pub fn start(config: &NodeConfig) -> Result<Running, StartError> {
     start_on(config, &(Arc::new(RealDisk) as Arc<dyn Disk>))
 }
 
-/// Runs `load` on a thread that ends. The allocator returns freed memory to the system only through
-/// the thread that has allocated it, as long as that one exists, and the caller's thread may never
-/// allocate again.
-fn on_own_thread<T: Send>(load: impl FnOnce() -> T + Send) -> std::io::Result<T> {
-    let span = tracing::Span::current();
-    std::thread::scope(|scope| {
-        let builder = std::thread::Builder::new()
-            .name("load".to_owned())
-            .stack_size(crate::runtime::threads::STACK_LEN_BYTES);
-        let loaded = builder.spawn_scoped(scope, || span.in_scope(load))?.join();
-        Ok(loaded.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })
-}
-
 /// Like [`start`], but with the log and the identity of the node on `disk`.
 ///
 /// # Errors
@@ -98,7 +85,13 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
     if let Some(dir) = &config.data_dir {
         release_ballast(dir, &config.storage);
     }
-    let start = |identity| start_as(&identity, config.clone(), disk, security.clone());
+    let start = |identity: NodeIdentity| {
+        start_as(&identity, config.clone(), disk, security.clone()).inspect_err(|error| {
+            if matches!(error, StartError::Open(OpenError::NoMemory { .. })) {
+                identity.report_failed_start(&config, disk.as_ref(), &security);
+            }
+        })
+    };
     match NodeIdentity::find(&config, disk.as_ref(), &security, directory).and_then(start) {
         Err(StartError::Open(cause)) if cause.needs_new_member() => {
             NodeIdentity::rejoin(&config, disk.as_ref(), &security, directory, cause)

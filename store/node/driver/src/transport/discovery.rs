@@ -7,9 +7,11 @@
 
 use super::handshake::{
     Found, HandshakeError, Hello, Host, Refused, Seeker, accept_handshake, find,
+    report_failed_start,
 };
 use super::security::PeerSecurity;
 use super::socket::in_time;
+use futures_util::future::join_all;
 use quorate_membership::Member;
 use quorate_types::{ClusterId, NodeId};
 use std::cell::OnceCell;
@@ -66,6 +68,27 @@ pub fn discover(
 ) -> Result<Discovery, DiscoveryError> {
     block_on(async || query_until_listed(addresses, own, seeker, security).await)
         .map_err(DiscoveryError::System)?
+}
+
+/// Tells the members at `addresses` that the start of the member `me` has failed. Blocks the
+/// calling thread for a few seconds at most. Members that do not respond are left out.
+pub fn announce_failed_start(
+    addresses: &[String],
+    cluster: ClusterId,
+    me: NodeId,
+    own: &str,
+    security: &PeerSecurity,
+) {
+    let tell = async |address: &String| {
+        let attempt = async {
+            let (mut stream, proof) = security.connect(address).await?;
+            report_failed_start(&mut stream, cluster, me, own, proof).await
+        };
+        if let Err(error) = in_time(attempt).await {
+            tracing::debug!(address, %error, "cannot report the failed start");
+        }
+    };
+    drop(block_on(async || drop(join_all(addresses.iter().map(&tell)).await)));
 }
 
 /// This needs its own thread, because the caller may be in a runtime, where no other one can run.

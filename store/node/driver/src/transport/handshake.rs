@@ -14,6 +14,9 @@
 //! An initial member of a new cluster first connects with "QRINIT", and with the id of its data
 //! directory in place of the bootstrap id. The connection ends with the response.
 //!
+//! A member whose start has failed connects with "QRFAIL", and with 0 for `to`. The connection ends
+//! with the response.
+//!
 //! A joining node first connects with "QRFIND", and with 0 in the fields that it does not know. If
 //! it rejoins, `from` is its former id. The response comes before the acceptor's proof, and the
 //! connection ends with it:
@@ -52,16 +55,20 @@ enum Purpose {
     Registration,
     /// A joining node requests the list of members.
     Discovery,
+    /// A member reports that its start has failed.
+    FailedStart,
 }
 
 impl Purpose {
-    const ALL: [Purpose; 3] = [Purpose::Messages, Purpose::Registration, Purpose::Discovery];
+    const ALL: [Purpose; 4] =
+        [Purpose::Messages, Purpose::Registration, Purpose::Discovery, Purpose::FailedStart];
 
     fn magic(self) -> &'static [u8; MAGIC_LEN_BYTES] {
         match self {
             Purpose::Messages => b"QRPEER",
             Purpose::Registration => b"QRINIT",
             Purpose::Discovery => b"QRFIND",
+            Purpose::FailedStart => b"QRFAIL",
         }
     }
 }
@@ -100,6 +107,24 @@ pub struct Hello {
     pub client_urls: String,
     /// The runs of the dialer's data directory, the current one last.
     pub runs: Vec<Run>,
+}
+
+impl Hello {
+    /// The introduction of a node that has not opened its data.
+    fn without_data(from: NodeId, peer_address: &str) -> Hello {
+        Hello {
+            version: PROTOCOL_VERSION,
+            cluster: ClusterId(0),
+            from,
+            runs: Vec::new(),
+            to: NodeId(0),
+            bootstrap_id: 0,
+            cluster_version: ClusterVersion(0),
+            connection: 0,
+            peer_address: peer_address.to_owned(),
+            client_urls: String::new(),
+        }
+    }
 }
 
 /// Why a connection was rejected.
@@ -357,6 +382,21 @@ pub async fn register(
     .await
 }
 
+/// Reports that the start of the member `from`, whose peer address is `own`, has failed.
+///
+/// # Errors
+/// [`HandshakeError`]. The other side may still have got the report.
+pub async fn report_failed_start(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    cluster: ClusterId,
+    from: NodeId,
+    own: &str,
+    proof: Option<Proof>,
+) -> Result<(), HandshakeError> {
+    let hello = Hello { cluster, ..Hello::without_data(from, own) };
+    introduce(stream, Purpose::FailedStart, &hello, proof).await
+}
+
 async fn introduce(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     purpose: Purpose,
@@ -401,18 +441,7 @@ pub async fn find(
         Seeker::Empty { former } => (former, 0),
         Seeker::Moved => (NodeId(0), MOVED_CONNECTION),
     };
-    let hello = Hello {
-        version: PROTOCOL_VERSION,
-        cluster: ClusterId(0),
-        from,
-        runs: Vec::new(),
-        to: NodeId(0),
-        bootstrap_id: 0,
-        cluster_version: ClusterVersion(0),
-        connection,
-        peer_address: own.to_owned(),
-        client_urls: String::new(),
-    };
+    let hello = Hello { connection, ..Hello::without_data(from, own) };
     let mut exchange = Exchange { stream, proof };
     if let Err(refused) = exchange.introduce(Purpose::Discovery, &hello).await? {
         exchange.demand_proof(Side::Acceptor).await?;
@@ -461,6 +490,8 @@ pub trait Host {
     fn register(&self, _from: NodeId, _directory: DirectoryId) -> Result<(), Refused> {
         Err(Refused::Pending)
     }
+    /// A member was started, but cannot take part until an operator acts.
+    fn on_failed_start(&self, _from: NodeId) {}
     /// Whether this is the id that a member without data gives this cluster, because it was
     /// restored from a backup.
     fn was_restored_as(&self, _cluster: ClusterId) -> bool {
@@ -476,9 +507,8 @@ pub trait Host {
     }
 }
 
-/// Accepts a connection. Returns `None` if the connection ends here, because the dialer requested
-/// the list of members or registered its data directory. With a `proof`, both sides must have the
-/// same secret.
+/// Accepts a connection. Returns `None` if the connection ends here, because it is not for
+/// messages. With a `proof`, both sides must have the same secret.
 ///
 /// # Errors
 /// [`HandshakeError`]. The connection must not be used any more.
@@ -513,6 +543,10 @@ pub async fn accept_handshake(
         Hello { cluster: theirs, .. } if *theirs != cluster => {
             let is_known = purpose == Purpose::Registration && host.was_restored_as(*theirs);
             Err(if is_known { Refused::StartedBefore } else { Refused::Cluster })
+        }
+        hello if purpose == Purpose::FailedStart => {
+            host.on_failed_start(hello.from);
+            Ok(())
         }
         Hello { to, .. } if *to != me => Err(Refused::Receiver),
         hello if purpose == Purpose::Registration => {

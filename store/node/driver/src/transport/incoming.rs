@@ -140,6 +140,11 @@ impl Host for ConnectionCheck<'_> {
         }
     }
 
+    fn on_failed_start(&self, from: NodeId) {
+        // Its clean shutdown no longer explains its absence, so health reports it as down.
+        self.default_keyspace.node.shared.monitoring.state.hold().shutdowns.remove(&from);
+    }
+
     fn was_restored_as(&self, cluster: ClusterId) -> bool {
         self.peer_directory.configured_cluster == cluster
     }

@@ -54,7 +54,7 @@ mod security;
 mod socket;
 pub(crate) mod workers;
 
-pub use discovery::{Discovery, DiscoveryError, discover, overhear};
+pub use discovery::{Discovery, DiscoveryError, announce_failed_start, discover, overhear};
 pub use frame::put_message;
 pub use handshake::{DIALER_LEN_BYTES, Hello, PROTOCOL_VERSION, Seeker, dialer};
 pub use incoming::{Accepted, accept_peers};

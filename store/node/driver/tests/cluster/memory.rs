@@ -1,8 +1,11 @@
 //! Nodes with unequal memory.
 
-use super::configs;
 use super::redis::send_request;
-use quorate_driver::{FullReplica, NodeConfig, OpenError, Running, StartError, start};
+use super::{configs, default_of};
+use quorate_driver::{
+    FullReplica, NodeConfig, OpenError, RequestOptions, Running, StartError, start,
+};
+use quorate_membership::MemberCommand;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, REDIS_KEYSPACE};
 use quorate_redis_data::{Command, MemoryMeter, ProcessMemory, ResourceLimit};
 use quorate_resp::Reply;
@@ -129,10 +132,83 @@ async fn a_node_whose_data_does_not_fit_keeps_its_files() {
             "{level}: {refusal:?}"
         );
 
+        let progress = config.load_progress.clone();
+        assert_eq!((progress.counts().loaded_shards, progress.counts().shards), (0, 1), "{level}");
+
         let node = start(&NodeConfig { available_memory_bytes: Some(2 * USED), ..config });
         let node = node.expect("starts");
+        let counts = progress.counts();
+        assert_eq!((counts.loaded_shards, counts.loaded_bytes), (1, counts.total_bytes));
+        assert!(counts.total_bytes > 10_000, "{level}: {counts:?}");
         let has_key =
             async || send_request(&node, &["EXISTS 1"]).await == Ok(vec![Reply::Integer(1)]);
         until("the key is back", has_key).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_moves_to_a_node_only_when_it_fits() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let text = "[[keyspace]]\nname = 'redis'\nlevel = 'linearizable'\ndata = 'redis'\nreplicas = 3";
+    let all = metered(dir.path(), 4, &Declarations::parse(text).expect("a declaration"));
+    let nodes: Vec<Running> =
+        all.iter().map(|(config, _)| start(config).expect("starts")).collect();
+    let grow = async || send_request(&nodes[0], &["SETRANGE large 2000000 x"]).await.is_ok();
+    until("the shard has data", grow).await;
+
+    let list = |node: &Running| default_of(node).local_view().members().clone();
+    let is_known = |node| list(node).usage.values().any(|usage| usage.len_bytes > 2_000_000);
+    until("all nodes know its size", async || nodes.iter().all(is_known)).await;
+    let shard = crate::served(&nodes[0], REDIS_KEYSPACE).id();
+    let holders = list(&nodes[0]).placement(shard).expect("it is placed").nodes.clone();
+    let position = nodes.iter().position(|node| !holders.contains(&node.handle().node_id()));
+    let position = position.expect("one node has no replica");
+    let small = &nodes[position];
+    let me = small.handle().node_id();
+    let limit = |max| all[position].1.max.store(max, Ordering::Relaxed);
+    let keyspace = crate::served(small, REDIS_KEYSPACE);
+    let status = || keyspace.first_shard().status().borrow().clone();
+
+    limit(1_000_000);
+    until("the node knows that the shard would not fit", async || status().refuses_copy).await;
+
+    // It must take the place of a member that is removed.
+    let id = *holders.first().expect("there are three");
+    let is_learner = async || {
+        let remove = quorate_kv::Command::Members(MemberCommand::Remove { id });
+        drop(default_of(small).execute(remove, RequestOptions::default()).await);
+        status().members.learners().contains(&me)
+    };
+    until("the leader begins the move", is_learner).await;
+    for key in 0..20 {
+        set(small, key).await;
+    }
+    assert!(status().refuses_copy && !status().members.is_voter(me));
+    assert!(keyspace.redis_usage().all(|usage| usage.len_bytes < 10_000), "it has got no data");
+
+    limit(AMPLE);
+    until("the shard has moved", async || status().members.is_voter(me)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_others_do_not_expect_a_node_back_whose_data_does_not_fit() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let all = metered(dir.path(), 2, &Declarations::default().with_redis().expect("there is room"));
+    let [other, node] = [0, 1].map(|at| start(&all[at].0).expect("starts"));
+    for key in 0..50 {
+        set(&node, key).await;
+    }
+    let has_rows = async || {
+        node.handle().defragment().await.is_ok()
+            && crate::served(&node, REDIS_KEYSPACE).tables_len_bytes() > 10_000
+    };
+    until("the tables have the keys", has_rows).await;
+    node.shut_down().await;
+    let is_expected = || !other.handle().member_shutdowns().is_empty();
+    until("the shutdown is known", async || is_expected()).await;
+
+    let (config, meter) = &all[1];
+    meter.max.store(USED / 2, Ordering::Relaxed);
+    assert!(start(&NodeConfig { available_memory_bytes: Some(USED), ..config.clone() }).is_err());
+    until("the failed start is known", async || !is_expected()).await;
 }

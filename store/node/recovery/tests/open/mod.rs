@@ -42,6 +42,8 @@ fn plan() -> Plan {
         allows_data_loss: false,
         crash_recovery: quorate_node::CrashRecovery::default(),
         load_limit: None,
+        load_progress: Arc::default(),
+        run_load_tasks: quorate_recovery::load_in_turn,
     }
 }
 

@@ -541,6 +541,8 @@ impl Host {
             machine: settings.machine_options(),
             segment_bytes: settings.disk.segment_kib << 10,
             load_limit: None,
+            load_progress: Arc::default(),
+            run_load_tasks: quorate_recovery::load_in_turn,
             allows_data_loss: false,
             run_token: seeds.clone().fork().next_u64(),
             crash_recovery: quorate_node::CrashRecovery::default(),

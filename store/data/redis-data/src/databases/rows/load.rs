@@ -212,10 +212,14 @@ impl Loading {
     }
 }
 
+/// The size of the pages that [`load`] reads.
+pub(crate) fn stored_len_bytes(tables: &dyn Read) -> Result<u64, TableError> {
+    Ok(Head::load(tables)?.map_or(0, |head| head.pages.len_bytes()))
+}
+
 /// How many chunks the state should be loaded in.
 pub(crate) fn chunks(tables: &dyn Read) -> Result<u64, TableError> {
-    let stored = Head::load(tables)?.map_or(0, |head| head.pages.len_bytes());
-    Ok(stored.div_ceil(CHUNK_LEN_BYTES).clamp(1, CHUNKS_MAX))
+    Ok(stored_len_bytes(tables)?.div_ceil(CHUNK_LEN_BYTES).clamp(1, CHUNKS_MAX))
 }
 
 /// The content of the tables. The default is that of empty tables.

@@ -48,7 +48,7 @@
 mod load;
 mod sweep;
 
-pub(crate) use load::{KeyFilter, Stored, chunks, load};
+pub(crate) use load::{KeyFilter, Stored, chunks, load, stored_len_bytes};
 pub(crate) use sweep::sweep;
 
 use crate::collections::hash_seed::HashSeed;
