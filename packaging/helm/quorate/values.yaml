@@ -123,7 +123,7 @@ monitoring:
   # Labels by which your Prometheus selects both.
   labels: {}
 
-# A node first reads its data. It has 30 minutes for that.
+# A node is live, but not ready, while it loads its data.
 startupProbe: {periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 900}
 readinessProbe: {periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 2}
 livenessProbe: {periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}

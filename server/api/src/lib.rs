@@ -16,6 +16,7 @@ mod http_api;
 mod isolation;
 mod json_api;
 mod listener;
+mod starting;
 mod write_batching;
 
 pub use http_api::api_sections;
@@ -25,3 +26,4 @@ pub use quorate_front_end::{
     InitialRootError, JwtKeys, Monitor, NodeRecordStore, Port, RedisSession, RedisStore, Sagas,
     ServerOptions, StartBarrier, TokenKind, WRITE_OVERHEAD_LEN_BYTES, start_sagas,
 };
+pub use starting::{PortProtocol, StartingPort};

@@ -5,6 +5,7 @@
 //! wrong ones.
 
 use crate::health::NodeState;
+use crate::start::StartPhase;
 use crate::status::{MemberStatus, NodeStatus};
 use crate::text::address;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
@@ -32,6 +33,8 @@ pub struct Unreached {
     /// A URL, or `host:port`.
     pub endpoint: String,
     pub error: String,
+    /// What the node there has said instead, if it is starting.
+    pub starting: Option<StartPhase>,
 }
 
 pub struct Cluster<'a> {
@@ -149,6 +152,7 @@ impl<'a> Member<'a> {
         let shut_down_ms = shut_down_ms.filter(|ms| *ms <= silent_ms.saturating_add(SHUTDOWN_MS));
 
         let unreached = unreached.iter().find(|unreached| unreached.is_of(listed));
+        let starting = unreached.and_then(|unreached| unreached.starting);
         let down_ms = if unreached.is_some() { UNREACHED_DOWN_MS } else { DOWN_MS };
         let reaches_majority =
             |other: &NodeStatus| other.uptime_ms >= BROKEN_MS && !is_cut_off(other);
@@ -165,12 +169,19 @@ impl<'a> Member<'a> {
             // It has no address, so a node that has started since has never missed it.
             None if listed.is_replaced => NodeState::Down,
             None if !listed.has_started && is_suspected => NodeState::NeverStarted,
+            None if starting.is_some_and(StartPhase::is_waiting) => NodeState::Down,
             None if shut_down_ms.is_some_and(|ms| ms < RESTART_MS) => NodeState::Restarting,
             None if is_suspected && silent_ms >= down_ms => NodeState::Down,
+            None if starting.is_some() => NodeState::Restarting,
             None => NodeState::Up,
         };
 
         Member { listed, status, state, silent_ms, unreached }
+    }
+
+    /// How far its start is, if it has told the caller.
+    pub fn starting(&self) -> Option<StartPhase> {
+        self.unreached?.starting
     }
 
     /// Whether it is restarting, but was heard a moment ago.

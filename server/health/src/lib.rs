@@ -25,6 +25,7 @@ mod last_minute;
 mod reader;
 mod readiness;
 mod rules;
+mod start;
 pub mod status;
 mod stopping;
 #[cfg(test)]
@@ -40,6 +41,7 @@ pub use finding::{Finding, Kind, Severity, Subject};
 pub use health::{Health, KeyspaceHealth, NodeHealth, NodeState, ShardHealth, Tolerance};
 pub use reader::Reader;
 pub use readiness::lagging_shards;
+pub use start::StartPhase;
 pub use status::NodeStatus;
 pub use stopping::{StopObstacle, stop_obstacle};
 pub use tracker::{Change, Counters, KeyspaceCounters, Tracker};

@@ -24,5 +24,6 @@ mod server_auth;
 mod server_tls;
 pub mod serving;
 pub mod sidecar;
+mod start_report;
 pub mod traces;
 pub mod variables;

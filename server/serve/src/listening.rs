@@ -1,8 +1,8 @@
 //! The addresses on which a node listens for clients, and what each port serves.
 
-use quorate_api::{Port, ServerOptions};
+use quorate_api::{Port, PortProtocol, ServerOptions, StartingPort};
 use quorate_command::failure::Failure;
-use quorate_tls::{Acceptor, ClientSockets, UnixSocket, unix_path};
+use quorate_tls::{Acceptor, ClientListener, ClientSockets, UnixSocket, unix_path};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -141,7 +141,7 @@ impl Endpoints {
         }
     }
 
-    /// Opens all ports.
+    /// Opens all ports, in the current runtime.
     ///
     /// # Errors
     /// A [`Failure`] that names the address.
@@ -152,42 +152,48 @@ impl Endpoints {
             }
             None => TcpListener::bind(address).map(ClientSockets::from),
         };
-        let bind = |endpoint: &Endpoint| match listen(&endpoint.address) {
-            Ok(sockets) => Ok((sockets, endpoint.clone())),
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-                Err(Failure::Usage(format!(
-                    "{:?} is no address to listen on: use HOST:PORT, such as 127.0.0.1:2379",
+        let bind =
+            |endpoint: &Endpoint| match listen(&endpoint.address).and_then(ClientListener::new) {
+                Ok(listener) => Ok((listener, endpoint.clone())),
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                    Err(Failure::Usage(format!(
+                        "{:?} is no address to listen on: use HOST:PORT, such as 127.0.0.1:2379",
+                        endpoint.address
+                    )))
+                }
+                Err(error) => Err(Failure::new(format!(
+                    "cannot listen for clients on {}: {error}",
                     endpoint.address
-                )))
-            }
-            Err(error) => Err(Failure::new(format!(
-                "cannot listen for clients on {}: {error}",
-                endpoint.address
-            ))),
-        };
+                ))),
+            };
         Ok(Ports(self.0.iter().map(bind).collect::<Result<_, _>>()?))
     }
 }
 
 /// Open ports.
 #[derive(Debug)]
-pub(crate) struct Ports(Vec<(ClientSockets, Endpoint)>);
+pub(crate) struct Ports(Vec<(ClientListener, Endpoint)>);
 
 impl Ports {
-    pub(crate) fn tcp_listeners(&self) -> impl Iterator<Item = &std::net::TcpListener> {
-        self.0.iter().filter_map(|(sockets, _)| sockets.tcp.as_ref())
+    /// The ports, until the node has started.
+    pub(crate) fn starting(&mut self, tls: Option<&Acceptor>) -> Vec<StartingPort<'_>> {
+        let ports = self.0.iter_mut().map(|(listener, endpoint)| {
+            let tls = tls.filter(|_| endpoint.is_secure).cloned();
+            StartingPort { listener, protocol: PortProtocol::Http, tls }
+        });
+        ports.collect()
     }
 
     /// The URLs for client requests. See [`reachable`]. Other machines cannot reach Unix sockets,
     /// so these are only listed if there is nothing else.
     pub(crate) fn client_urls(&self, has_tls: bool, peer_address: &str) -> Vec<String> {
         let calls = self.0.iter().filter(|(_, endpoint)| endpoint.port.takes_calls());
-        if calls.clone().all(|(sockets, _)| sockets.tcp.is_none()) {
+        let tcp = calls.clone().filter(|(_, endpoint)| unix_path(&endpoint.address).is_none());
+        if tcp.clone().next().is_none() {
             return calls.map(|(_, endpoint)| endpoint.url(has_tls)).collect();
         }
-        let addresses = calls.filter_map(|(sockets, endpoint)| {
-            Some((sockets.tcp.as_ref()?.local_addr().ok()?, endpoint))
-        });
+        let addresses =
+            tcp.filter_map(|(listener, endpoint)| Some((listener.tcp_address().ok()?, endpoint)));
         let scheme =
             |endpoint: &Endpoint| if has_tls && endpoint.is_secure { "https" } else { "http" };
         let url = |(address, endpoint)| {
@@ -201,10 +207,10 @@ impl Ports {
         self,
         tls: Option<&Acceptor>,
         options: &ServerOptions,
-    ) -> impl Iterator<Item = (ClientSockets, ServerOptions)> {
-        self.0.into_iter().map(move |(sockets, endpoint)| {
+    ) -> impl Iterator<Item = (ClientListener, ServerOptions)> {
+        self.0.into_iter().map(move |(listener, endpoint)| {
             let tls = tls.filter(|_| endpoint.is_secure).cloned();
-            (sockets, ServerOptions { tls, port: endpoint.port, ..options.clone() })
+            (listener, ServerOptions { tls, port: endpoint.port, ..options.clone() })
         })
     }
 }

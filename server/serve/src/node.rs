@@ -6,19 +6,20 @@ use crate::maintenance::MaintenanceArgs;
 use crate::open_files::OpenFiles;
 use crate::ready::{announce, notify_systemd, unless_paused};
 use crate::redis_port::RedisArgs;
-use crate::restart::Start;
 use crate::server_auth::ServerAuthArgs;
 use crate::server_tls::ServerTlsArgs;
 use crate::serving::{self, Served, StopSignals, with_redis};
+use crate::start_report::report;
 use crate::traces::{TraceArgs, Traces};
 use crate::{restart, variables};
-use quorate_api::{InitialRoot, ServerOptions, start_sagas};
+use quorate_api::{InitialRoot, PortProtocol, ServerOptions, StartingPort, start_sagas};
 use quorate_command::args::{Period, or, parse_file};
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_driver::{
     EntryId, Handle, Member, NodeConfig, PhiThreshold, Running, Timing, is_exposed, node_id,
 };
+use quorate_health::StartPhase;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations};
 use quorate_saga::driver::HostPattern;
 use quorate_tls::{Acceptor, HTTP, TlsOptions, warn_before_expiry};
@@ -288,7 +289,7 @@ impl Args {
             client_tls.iter().chain(&config.peer_tls).cloned().collect(),
         ));
 
-        let ports = endpoints.bind(socket_mode)?;
+        let mut ports = endpoints.bind(socket_mode)?;
         let me = config.members.iter().find(|member| member.name == config.name);
         let mut redis =
             redis.bind(&serving.memory, me.map_or("", Member::peer_address), socket_mode)?;
@@ -312,22 +313,22 @@ impl Args {
         // The nodes of `quorate up` get other peer ports at each start.
         config.guards_address &= !self.until_stdin_closes;
 
-        let redis_listener = redis.as_ref().and_then(|port| port.sockets.tcp.as_ref());
-        let listeners: Vec<_> = ports.tcp_listeners().chain(redis_listener).collect();
-        let running = match restart::start(config, &listeners, &mut stop).await? {
-            Start::Running(running) => *running,
-            Start::Stopped => return Ok(()),
-            Start::NoMemory { available_bytes } => {
-                // Clients should try another node at once.
-                drop((ports, redis));
-                return restart::wait_for_memory(available_bytes, &mut stop).await;
-            }
+        let mut redis = redis.map(|port| port.listen(tls.clone())).transpose()?;
+        let mut starting = ports.starting(tls.as_ref());
+        starting.extend(redis.as_mut().map(|(listener, _)| StartingPort {
+            listener,
+            protocol: PortProtocol::Redis,
+            tls: tls.clone(),
+        }));
+        let Some(running) = restart::start(config, &mut starting, &mut stop).await? else {
+            return Ok(());
         };
         let handle = running.handle().clone();
         if !running.may_serve() {
-            // Clients should try another node at once.
-            drop((ports, redis));
-            let outcome = stop.wait(&[handle]).await;
+            let outcome = tokio::select! {
+                outcome = stop.wait(std::slice::from_ref(&handle)) => outcome,
+                never = report(&mut starting, || StartPhase::Repairing) => match never {},
+            };
             return end(running, outcome, async {}, traces).await;
         }
 
@@ -336,11 +337,11 @@ impl Args {
         serving.sagas = Some(sagas.map_err(serving::no_sagas)?);
 
         let fronts = ports.fronts(tls.as_ref(), &serving);
-        let fronts = fronts.map(|(sockets, options)| (handle.clone(), sockets, options));
+        let fronts = fronts.map(|(listener, options)| (handle.clone(), listener, options));
         let (open, is_open) = watch::channel(false);
-        let mut served = Served::start_when(is_open, fronts)?;
-        if let Some(port) = redis {
-            served.serve_redis(&handle, port, tls)?;
+        let mut served = Served::start_when(is_open, fronts);
+        if let Some((listener, config)) = redis {
+            served.serve_redis_on(&handle, listener, config);
         }
         let addresses = endpoints.urls(client_tls.is_some());
         let has_caught_up = serving.monitor.has_caught_up.subscribe();

@@ -25,6 +25,7 @@ pub(crate) async fn announce(
     line: String,
     mut has_caught_up: watch::Receiver<bool>,
 ) {
+    notify_systemd("STATUS=waiting for a leader");
     let warning = async {
         if tokio::time::timeout(TIMEOUT, has_leader(&mut status)).await.is_err() {
             tracing::warn!(

@@ -5,7 +5,7 @@ use quorate_command::args::Size;
 use quorate_command::failure::Failure;
 use quorate_driver::{help_before_sleep, help_if_overdue};
 use quorate_redis_server::{Config, Memory};
-use quorate_tls::{ClientSockets, UnixSocket, unix_path};
+use quorate_tls::{Acceptor, ClientListener, ClientSockets, UnixSocket, unix_path};
 use serde::{Deserialize, Serialize};
 use std::net::TcpListener;
 
@@ -143,6 +143,13 @@ impl RedisPort {
         config.limits.argument_len_max_bytes = REQUEST_LEN_MAX_BYTES;
         config.limits.request_len_max_bytes = REQUEST_LEN_MAX_BYTES;
         RedisPort { sockets: sockets.into(), address, config }
+    }
+
+    /// Registers the port with the current runtime. Returns it with the settings of its front end.
+    pub(crate) fn listen(self, tls: Option<Acceptor>) -> Result<(ClientListener, Config), Failure> {
+        let listener = ClientListener::new(self.sockets)
+            .map_err(|error| Failure::new(format!("cannot listen for Redis clients: {error}")))?;
+        Ok((listener, Config { tls, ..self.config }))
     }
 }
 

@@ -5,7 +5,7 @@ use quorate_api::{AuthOptions, RedisStore, ServerOptions, serve};
 use quorate_command::failure::Failure;
 use quorate_driver::{Handle, NodeFailure};
 use quorate_node::declaration::Declarations;
-use quorate_tls::{Acceptor, ClientListener, ClientSockets};
+use quorate_tls::{Acceptor, ClientListener};
 use std::io;
 use std::net::TcpListener;
 use std::path::Path;
@@ -60,24 +60,26 @@ impl Served {
     pub fn start(
         fronts: impl IntoIterator<Item = (Handle, TcpListener, ServerOptions)>,
     ) -> Result<Self, Failure> {
-        let fronts =
-            fronts.into_iter().map(|(node, listener, options)| (node, listener.into(), options));
-        Self::start_when(watch::channel(true).1, fronts)
+        let fronts = fronts.into_iter().map(|(node, listener, options)| {
+            Ok((node, ClientListener::new(listener.into())?, options))
+        });
+        let fronts = fronts
+            .collect::<io::Result<Vec<_>>>()
+            .map_err(|error| Failure::new(format!("cannot listen for clients: {error}")))?;
+        Ok(Self::start_when(watch::channel(true).1, fronts))
     }
 
     /// Like [`Served::start`], but serves no Redis client until `is_open` is true. The others wait
     /// at the barrier in their options.
     pub(crate) fn start_when(
         is_open: watch::Receiver<bool>,
-        fronts: impl IntoIterator<Item = (Handle, ClientSockets, ServerOptions)>,
-    ) -> Result<Self, Failure> {
+        fronts: impl IntoIterator<Item = (Handle, ClientListener, ServerOptions)>,
+    ) -> Self {
         let (stop, stopped) = watch::channel(false);
         let mut tasks = JoinSet::new();
         let mut nodes = Vec::new();
-        for (node, sockets, options) in fronts {
+        for (node, listener, options) in fronts {
             nodes.push(node.clone());
-            let listener = ClientListener::new(sockets)
-                .map_err(|error| Failure::new(format!("cannot listen for clients: {error}")))?;
             let mut stopped = stopped.clone();
             tasks.spawn(async move {
                 let stop = async move {
@@ -87,7 +89,7 @@ impl Served {
                 served.map_err(|error| Failure::new(format!("cannot serve clients: {error}")))
             });
         }
-        Ok(Served { stop, is_open, tasks, nodes })
+        Served { stop, is_open, tasks, nodes }
     }
 
     /// Serves Redis clients, if the node has a keyspace with Redis data.
@@ -100,11 +102,19 @@ impl Served {
         port: RedisPort,
         tls: Option<Acceptor>,
     ) -> Result<(), Failure> {
+        let (listener, config) = port.listen(tls)?;
+        self.serve_redis_on(node, listener, config);
+        Ok(())
+    }
+
+    /// Like [`Served::serve_redis`], for a port that the runtime has already.
+    pub(crate) fn serve_redis_on(
+        &mut self,
+        node: &Handle,
+        listener: ClientListener,
+        config: quorate_redis_server::Config,
+    ) {
         let redis = RedisStore::new(node, AuthOptions::default().bcrypt_cost);
-        let RedisPort { sockets, config, .. } = port;
-        let listener = ClientListener::new(sockets)
-            .map_err(|error| Failure::new(format!("cannot listen for Redis clients: {error}")))?;
-        let config = quorate_redis_server::Config { tls, ..config };
         let mut stopped = self.stop.subscribe();
         let is_open = self.is_open.clone();
         self.tasks.spawn(async move {
@@ -117,7 +127,6 @@ impl Served {
             let served = redis.serve(listener, config, stop).await;
             served.map_err(|error| Failure::new(format!("cannot serve Redis clients: {error}")))
         });
-        Ok(())
     }
 
     /// Returns as [`StopSignals::wait`], or when a front end cannot continue.

@@ -10,6 +10,7 @@ use http::{Method, Request, StatusCode, header};
 use quorate_client::User;
 use quorate_command::connection::{ConnectionArgs, url};
 use quorate_command::failure::Failure;
+use quorate_health::StartPhase;
 use quorate_http::{HttpClient, HttpError, Response};
 use quorate_management::{KeyspaceInfo, KeyspaceList};
 use serde::de::DeserializeOwned;
@@ -65,6 +66,8 @@ impl<'a> ApiRequest<'a> {
 /// Why a node has not carried out a request, although another one may.
 pub(crate) struct Unavailable {
     pub reason: String,
+    /// How far the node is, if it is starting.
+    pub starting: Option<StartPhase>,
     may_be_done: bool,
 }
 
@@ -226,7 +229,7 @@ impl Api {
         endpoint: &str,
         call: &ApiRequest<'_>,
     ) -> Result<Response, Unavailable> {
-        let unsent = |reason| Unavailable { reason, may_be_done: false };
+        let unsent = |reason| Unavailable { reason, starting: None, may_be_done: false };
         let mut request = Request::builder().method(&call.method).uri(url(
             endpoint,
             call.path,
@@ -242,10 +245,10 @@ impl Api {
         let client = self.client.for_endpoint(endpoint);
         match client.send(request, call.timeout, RESPONSE_LEN_MAX_BYTES).await {
             Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
-                Err(unsent(error_in(&response)))
+                Err(Unavailable { starting: phase_in(&response), ..unsent(error_in(&response)) })
             }
             Ok(response) if response.status() == StatusCode::GATEWAY_TIMEOUT => {
-                Err(Unavailable { reason: error_in(&response), may_be_done: true })
+                Err(Unavailable { may_be_done: true, ..unsent(error_in(&response)) })
             }
             Ok(response) => Ok(response),
             Err(error @ HttpError::NotHttp) => Err(unsent(format!(
@@ -253,7 +256,7 @@ impl Api {
             ))),
             Err(error @ HttpError::Unreached(_)) => Err(unsent(error.to_string())),
             Err(error @ HttpError::Lost(_)) => {
-                Err(Unavailable { reason: error.to_string(), may_be_done: true })
+                Err(Unavailable { may_be_done: true, ..unsent(error.to_string()) })
             }
         }
     }
@@ -272,6 +275,11 @@ impl Api {
 pub(crate) fn decoded<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     serde_json::from_slice(body)
         .map_err(|error| Failure::new(format!("this release cannot read the response: {error}")))
+}
+
+fn phase_in(response: &Response) -> Option<StartPhase> {
+    let json: Value = serde_json::from_slice(response.body()).ok()?;
+    serde_json::from_value(json.get("starting")?.clone()).ok()
 }
 
 fn error_in(response: &Response) -> String {

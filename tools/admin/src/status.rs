@@ -82,7 +82,9 @@ impl Args {
             print_json(&json!(survey))?;
         }
         if !survey.is_known() {
-            let advice = if self.connection.endpoints.is_empty() {
+            let advice = if survey.endpoints.iter().any(|endpoint| endpoint.starting.is_some()) {
+                "Its log has details."
+            } else if self.connection.endpoints.is_empty() {
                 "Start a cluster with `quorate up`, or name its nodes with --endpoints."
             } else {
                 "Check --endpoints, and the flags for TLS."
@@ -312,7 +314,10 @@ fn node_rows(survey: &Survey) -> Vec<[String; 9]> {
             or_dash(status.map(|status| {
                 bytes(status.keyspaces.iter().map(|keyspace| keyspace.tables_len_bytes).sum())
             })),
-            state(node, endpoint.and_then(|endpoint| endpoint.error.as_deref())),
+            match endpoint.and_then(|endpoint| endpoint.starting) {
+                Some(phase) => phase.brief(),
+                None => state(node, endpoint.and_then(|endpoint| endpoint.error.as_deref())),
+            },
         ]
     };
     let region = if has_regions { "REGION" } else { "" };
@@ -440,12 +445,14 @@ mod tests {
             endpoint: endpoint.to_owned(),
             status: Some(status(name, silent_ms)),
             error: None,
+            starting: None,
             is_login_refused: false,
         };
         let gone = Endpoint {
             endpoint: "n3:1".to_owned(),
             status: None,
             error: Some("refused".to_owned()),
+            starting: None,
             is_login_refused: false,
         };
         Survey::new(
@@ -459,6 +466,18 @@ mod tests {
         let starting = NodeStatus { is_starting: true, ..status("n3", 0) };
         let rows = node_rows(&survey(0, vec![starting]));
         assert_eq!(rows[3][8], "starting, does not respond here: refused");
+    }
+
+    #[test]
+    fn a_node_that_loads_is_shown_with_its_progress() {
+        let mut survey = survey(30_000, Vec::new());
+        survey.endpoints[2].starting = Some(quorate_health::StartPhase::Loading {
+            loaded_shards: 1,
+            shards: 2,
+            loaded_bytes: 40,
+            total_bytes: 100,
+        });
+        assert_eq!(node_rows(&survey)[3][8], "starting: 40 %");
     }
 
     #[test]

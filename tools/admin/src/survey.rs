@@ -14,7 +14,7 @@ use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_health::status::KeyspaceStatus;
 use quorate_health::text::address;
-use quorate_health::{Health, NodeHealth, NodeState, NodeStatus, Unreached, assess};
+use quorate_health::{Health, NodeHealth, NodeState, NodeStatus, StartPhase, Unreached, assess};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -46,6 +46,9 @@ pub struct Endpoint {
     pub endpoint: String,
     pub status: Option<NodeStatus>,
     pub error: Option<String>,
+    /// How far its node is, if the error is that it is starting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub starting: Option<StartPhase>,
     /// Whether the error is a missing or wrong login.
     #[serde(skip)]
     pub is_login_refused: bool,
@@ -54,17 +57,22 @@ pub struct Endpoint {
 /// Why a node has sent no page.
 struct PageError {
     reason: String,
+    starting: Option<StartPhase>,
     is_login_refused: bool,
 }
 
 impl Endpoint {
     async fn ask(connection: &ConnectionArgs, endpoint: String) -> Endpoint {
         match page(connection, &endpoint, "/v1/status").await {
-            Ok(status) => {
-                Endpoint { endpoint, status: Some(status), error: None, is_login_refused: false }
-            }
-            Err(PageError { reason, is_login_refused }) => {
-                Endpoint { endpoint, status: None, error: Some(reason), is_login_refused }
+            Ok(status) => Endpoint {
+                endpoint,
+                status: Some(status),
+                error: None,
+                starting: None,
+                is_login_refused: false,
+            },
+            Err(PageError { reason, starting, is_login_refused }) => {
+                Endpoint { endpoint, status: None, error: Some(reason), starting, is_login_refused }
             }
         }
     }
@@ -139,7 +147,7 @@ impl Survey {
                 Ok(connected) => connected.err()?.to_string(),
                 Err(_) => "no response in time".to_owned(),
             };
-            Some(Unreached { endpoint: address.to_owned(), error })
+            Some(Unreached { endpoint: address.to_owned(), error, starting: None })
         };
         let tried =
             join_all(self.endpoints.iter().filter_map(Endpoint::redis_address).map(&try_port))
@@ -211,7 +219,11 @@ fn health_of(
     let direct = endpoints.iter().filter_map(|endpoint| endpoint.status.as_ref());
     let statuses: Vec<NodeStatus> = direct.chain(relayed).cloned().collect();
     let failed = |endpoint: &Endpoint| {
-        Some(Unreached { endpoint: endpoint.endpoint.clone(), error: endpoint.error.clone()? })
+        Some(Unreached {
+            endpoint: endpoint.endpoint.clone(),
+            error: endpoint.error.clone()?,
+            starting: endpoint.starting,
+        })
     };
     unreached.extend(endpoints.iter().filter_map(failed));
     assess(&statuses, &unreached)
@@ -326,14 +338,18 @@ async fn page<T: DeserializeOwned>(
     endpoint: &str,
     path: &str,
 ) -> Result<T, PageError> {
-    let failed = |reason: String| PageError { reason, is_login_refused: false };
+    let failed = |reason: String| PageError { reason, starting: None, is_login_refused: false };
     let api = Api::at(connection, Vec::new()).map_err(|failure| failed(failure.to_string()))?;
     let call = ApiRequest::get(path, connection.timeout.unwrap_or(TIMEOUT));
-    let response = api.send_to(endpoint, &call).await.map_err(|failure| failed(failure.reason))?;
+    let response = api
+        .send_to(endpoint, &call)
+        .await
+        .map_err(|failure| PageError { starting: failure.starting, ..failed(failure.reason) })?;
     match response.status() {
         StatusCode::OK | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
             api.body_of(&response).and_then(|body| decoded(&body)).map_err(|failure| PageError {
                 reason: failure.to_string(),
+                starting: None,
                 is_login_refused: response.status() == StatusCode::UNAUTHORIZED,
             })
         }
@@ -368,6 +384,7 @@ mod tests {
                 endpoint: endpoint.to_owned(),
                 status: Some(status),
                 error: None,
+                starting: None,
                 is_login_refused: false,
             };
             let connection = Options::parse_from(["status"]).connection;

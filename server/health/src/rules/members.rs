@@ -6,6 +6,7 @@ use crate::events::EVENTS_KEPT_S;
 use crate::finding::{Finding, Kind, Severity};
 use crate::health::NodeState;
 use crate::keyspace::{Keyspace, Shard};
+use crate::start::StartPhase;
 use crate::status::EventKind;
 use crate::text::{list, time};
 use crate::tolerance::spare_nodes;
@@ -19,7 +20,7 @@ const DOWN_SINGLY_MAX: usize = 4;
 
 pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Finding>) {
     let alone = alone(cluster, keyspaces);
-    let down_count = cluster.in_state(NodeState::Down).count();
+    let down_count = silent_members(cluster).count();
     // Together, they are the one cause of a lost quorum.
     let lacks_quorum = keyspaces
         .iter()
@@ -37,6 +38,9 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
                 client_port(cluster, name, member).or_else(|| redis_port(cluster, name, member))
             }
             _ if member.listed.is_replaced => Some(replaced(cluster, keyspaces, name)),
+            NodeState::Down | NodeState::Restarting if member.starting().is_some() => {
+                member.starting().map(|phase| starting(cluster, keyspaces, name, member, phase))
+            }
             NodeState::Down => lists_down.then(|| down(cluster, keyspaces, name, member)),
             NodeState::Restarting => Some(restarting(cluster, keyspaces, name, member)),
             NodeState::Failed => failed(keyspaces, name, member),
@@ -71,8 +75,14 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
 
 /// The only finding if there is no status at all.
 pub fn nobody_responds(unreached: &[Unreached]) -> Finding {
-    let errors =
-        list(unreached.iter().map(|Unreached { endpoint, error }| format!("{endpoint} ({error})")));
+    let starting = unreached.iter().find_map(|node| Some((&node.endpoint, node.starting?)));
+    if let Some((endpoint, phase)) = starting {
+        let problem = format!("No node serves requests. The one at {endpoint} {phase}.");
+        let finding = Finding::new(Kind::NodeDown, Severity::Critical, problem);
+        return advise_start(finding.impact("All requests fail."), "its machine", phase);
+    }
+
+    let errors = list(unreached.iter().map(|node| format!("{} ({})", node.endpoint, node.error)));
     let separator = if errors.is_empty() { "" } else { ": " };
     Finding::new(
         Kind::NodeDown,
@@ -163,6 +173,40 @@ fn down(
     finding
 }
 
+/// A member that has told the caller how far its start is. Others see it as down or restarting.
+fn starting(
+    cluster: &Cluster<'_>,
+    keyspaces: &[Keyspace<'_>],
+    name: &str,
+    member: &Member<'_>,
+    phase: StartPhase,
+) -> Finding {
+    let (kind, severity) = match member.state {
+        NodeState::Down => (Kind::NodeDown, Severity::Warning),
+        _ => (Kind::NodeRestarting, Severity::Note),
+    };
+    let finding = Finding::new(kind, severity, format!("{name} {phase}."))
+        .node(name)
+        .since(cluster.ago(member.silent_ms));
+    absence(advise_start(finding, name, phase), cluster, keyspaces, &[name])
+}
+
+/// A restart would only repeat the start.
+fn advise_start(finding: Finding, machine: &str, phase: StartPhase) -> Finding {
+    if phase.is_waiting() {
+        finding.fix("journalctl -u quorate", format!("on {machine}: says what to do"))
+    } else {
+        finding.fix("quorate status", "shows the progress. Wait before you stop another node")
+    }
+}
+
+/// The members that are down, and do not say that they are starting.
+fn silent_members<'a, 'b>(
+    cluster: &'b Cluster<'a>,
+) -> impl Iterator<Item = (&'a str, &'b Member<'a>)> {
+    cluster.in_state(NodeState::Down).filter(|(_, member)| member.starting().is_none())
+}
+
 /// The rest of `--repair-after`, if a shard of this member has a quorum, and another node that
 /// could take it.
 fn repair_in_ms(
@@ -189,9 +233,8 @@ fn repair_in_ms(
 
 /// One finding that names all members that are down.
 fn many_down(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Finding {
-    let down: Vec<&str> = cluster.in_state(NodeState::Down).map(|(name, _)| name).collect();
-    let silent_ms =
-        cluster.in_state(NodeState::Down).map(|(_, member)| member.silent_ms).max().unwrap_or(0);
+    let down: Vec<&str> = silent_members(cluster).map(|(name, _)| name).collect();
+    let silent_ms = silent_members(cluster).map(|(_, member)| member.silent_ms).max().unwrap_or(0);
     let problem = format!(
         "{} of {} nodes do not respond: {}.",
         down.len(),
@@ -336,7 +379,7 @@ fn forming(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Option<Finding>
 
 /// A member that the caller could not reach, and that the other members do not miss.
 fn client_port(cluster: &Cluster<'_>, name: &str, member: &Member<'_>) -> Option<Finding> {
-    let Unreached { endpoint, error } = member.unreached?;
+    let Unreached { endpoint, error, .. } = member.unreached?;
     let problem = match member.status {
         Some(status) if status.uptime_ms < OPENING_MS => return None,
         Some(_) => format!("{name} runs, but cannot be reached at {endpoint}: {error}."),
@@ -360,7 +403,7 @@ fn is_redis_port(unreached: &Unreached, member: &Member<'_>) -> bool {
 
 /// A member that runs, and whose Redis port the caller could not reach.
 fn redis_port(cluster: &Cluster<'_>, name: &str, member: &Member<'_>) -> Option<Finding> {
-    let Unreached { endpoint, error } =
+    let Unreached { endpoint, error, .. } =
         cluster.unreached.iter().find(|unreached| is_redis_port(unreached, member))?;
     let problem =
         format!("{name} runs, but its Redis port cannot be reached at {endpoint}: {error}.");

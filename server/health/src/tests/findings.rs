@@ -5,7 +5,7 @@ use crate::status::{
     CatchUp, CertificateStatus, FoundDamage, KeyLoad, PauseStatus, RefusalCause, RepairWithheld,
     ReplicaDamage, SplitStatus,
 };
-use crate::{Kind, Unreached, assess};
+use crate::{Kind, StartPhase, Unreached, assess};
 use quorate_node::declaration::MemorySize;
 use std::collections::BTreeSet;
 
@@ -319,7 +319,11 @@ fn isolate(world: &mut World, node: usize) {
 }
 
 fn unreach(world: &mut World, endpoint: &str) {
-    world.unreached.push(Unreached { endpoint: endpoint.to_owned(), error: "no route".to_owned() });
+    world.unreached.push(Unreached {
+        endpoint: endpoint.to_owned(),
+        error: "no route".to_owned(),
+        starting: None,
+    });
 }
 
 fn initial_member_missing(world: &mut World) {
@@ -541,6 +545,39 @@ fn a_member_without_a_status_is_not_said_to_run() {
     );
     world.statuses.truncate(2);
     assert_eq!(world.health().summary, "n3 does not respond at 10.0.0.3:2379: no route.");
+}
+
+#[test]
+fn a_starting_member_says_how_far_it_is() {
+    let starting = |ago_s, phase| {
+        let mut world = World::new(3, &[]);
+        world.stop(3, ago_s);
+        unreach(&mut world, "10.0.0.3:2379");
+        world.unreached[0].starting = Some(phase);
+        world
+    };
+    let loading =
+        StartPhase::Loading { loaded_shards: 1, shards: 4, loaded_bytes: 40, total_bytes: 100 };
+
+    assert_eq!(starting(9, loading).findings(), "note node-restarting n3");
+    assert_eq!(starting(9, StartPhase::WaitingForMemory).findings(), "warning node-down n3");
+
+    let mut late = starting(600, loading);
+    let finding = late.health().findings.remove(0);
+    let expect = "n3 is starting: it has loaded 40 % of its data (40 B of 100 B, 1 of 4 shards).";
+    assert_eq!((finding.kind, &*finding.problem), (Kind::NodeDown, expect));
+    assert!(!finding.fix.contains("restart"), "{}", finding.fix);
+
+    late.statuses.clear();
+    assert!(late.health().summary.contains("10.0.0.3:2379 is starting"));
+}
+
+#[test]
+fn a_move_that_waits_for_memory_names_its_node_and_its_size() {
+    let mut world = World::new(5, &[PLAYERS]);
+    world.node(5).keyspaces[1].shards[0].awaited_memory_bytes = Some(90_000_000);
+    assert_eq!(world.findings(), "warning member-lags n5 players");
+    assert!(world.health().summary.contains("90 MB do not fit into its memory"));
 }
 
 #[test]
