@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const BLOCK_BYTES: u32 = 4096;
 /// The blocks of a file with longer rows, on average and compressed, are not cached. Such rows are
 /// mostly the pages of Redis data, which a node reads once. They would fill the cache for good.
-const CACHED_ROW_MAX_BYTES: u64 = 8 << 10;
+pub(super) const CACHED_ROW_MAX_BYTES: u64 = 8 << 10;
 /// A machine reads missing keys as often as existing ones, so each file has a Bloom filter in
 /// memory.
 const FILTER_BITS_PER_KEY: f32 = 10.0;

@@ -140,6 +140,10 @@ impl RecentRows {
         self.read().len_bytes
     }
 
+    pub(super) fn count(&self) -> u64 {
+        self.read().len.into()
+    }
+
     /// The value of the key in the state after `commit`. `None` if these rows do not contain it.
     pub(super) fn get(&self, key: &[u8], commit: u64) -> Option<Value> {
         let mut rows = self.read();

@@ -1,5 +1,6 @@
 //! The state after a commit: the newest rows in memory, over rows in files.
 
+use super::file::CACHED_ROW_MAX_BYTES;
 use super::recent::RecentRows;
 use super::versions::Versions;
 use quorate_table::{Bounds, Direction, Rows, TableError, TableId, changed, is_empty};
@@ -43,6 +44,12 @@ impl Buffer {
     pub(super) fn len_bytes(&self) -> u64 {
         self.iter().map(|(_, rows)| rows.len_bytes()).sum()
     }
+
+    /// Whether its rows are as long as the pages of Redis data, which no commit reads again.
+    fn has_long_rows(&self) -> bool {
+        let count: u64 = self.iter().map(|(_, rows)| rows.count()).sum();
+        self.len_bytes() > count * CACHED_ROW_MAX_BYTES
+    }
 }
 
 /// The state after a commit. Its user must be registered as a reader, or be the only writer.
@@ -56,11 +63,13 @@ pub(super) struct CommittedState {
 }
 
 impl CommittedState {
-    /// Forgets buffers whose rows are in files, except for the `kept` newest full ones.
+    /// Forgets buffers whose rows are in files, except for the `kept` newest full ones if their
+    /// rows are short.
     pub(super) fn forget_written(&mut self, kept: usize) {
         let flushed = self.versions.newest().flushed;
-        let is_needed =
-            |(at, buffer): &(usize, &Arc<Buffer>)| *at <= kept || buffer.after >= flushed;
+        let is_needed = |(at, buffer): &(usize, &Arc<Buffer>)| {
+            *at == 0 || buffer.after >= flushed || *at <= kept && !buffer.has_long_rows()
+        };
         let needed = self.buffers.iter().enumerate().filter(is_needed);
         self.buffers = Arc::new(needed.map(|(_, buffer)| buffer.clone()).collect());
     }

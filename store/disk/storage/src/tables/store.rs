@@ -264,6 +264,10 @@ impl Store {
     pub(super) fn on_flushed(&self, files: Files, commit: u64) {
         self.versions.set_newest(Version { flushed: commit, files });
         self.newest.hold().forget_written(1);
+        // A backup keeps its reader for long. That needs only the buffer with its last commit.
+        let is_older = |reader: &Arc<ReaderState>| reader.read().commit < commit;
+        self.readers().into_iter().filter(is_older).for_each(|reader| reader.forget_written());
+
         let mut work = self.work.hold();
         work.full.pop_front();
         work.flushed = commit;
@@ -274,8 +278,11 @@ impl Store {
     /// Forgets the last flushed buffer, too.
     pub(super) fn forget_written(&self) {
         self.newest.hold().forget_written(0);
-        let readers: Vec<_> = self.readers.hold().iter().filter_map(Weak::upgrade).collect();
-        readers.iter().for_each(|reader| reader.forget_written());
+        self.readers().iter().for_each(|reader| reader.forget_written());
+    }
+
+    fn readers(&self) -> Vec<Arc<ReaderState>> {
+        self.readers.hold().iter().filter_map(Weak::upgrade).collect()
     }
 
     /// `files` contain the same rows as the previous ones.
@@ -311,5 +318,39 @@ impl Store {
         };
         self.changed.notify_all();
         drop((parked, thread.map(JoinHandle::join)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Batch, Files, Store};
+    use quorate_table::TableId;
+
+    /// Commits a row, and pretends that its buffer is flushed.
+    fn commit(store: &Store, value_len_bytes: usize) {
+        let mut batch = Batch::new();
+        batch.put(TableId(1), "key".into(), vec![0; value_len_bytes].into());
+        store.commit(batch).unwrap();
+        store.on_flushed(Files::new(0), store.newest().commit);
+    }
+
+    #[test]
+    fn a_flushed_buffer_stays_only_if_its_rows_are_short() {
+        let store = Store::new(Files::new(0), 1);
+        commit(&store, 100);
+        assert!(store.memory_bytes() > 0);
+        commit(&store, 64 << 10);
+        assert_eq!(store.memory_bytes(), 0);
+    }
+
+    #[test]
+    fn an_old_reader_keeps_only_one_buffer() {
+        // Each commit fills a buffer.
+        let store = Store::new(Files::new(0), 1);
+        commit(&store, 100);
+        let reader = store.add_reader();
+        assert_eq!(reader.read().buffers.len(), 2);
+        commit(&store, 100);
+        assert_eq!(reader.read().buffers.len(), 1);
     }
 }
