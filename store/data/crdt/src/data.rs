@@ -760,24 +760,26 @@ impl MergedData {
         self.merge_deltas(tables, deltas)
     }
 
-    /// Replaces the data by that of another replica, which has the updates in `version`. `rows` are
-    /// all of its rows. What other updates have written here stays.
+    /// Passes what updates outside of `version` have written here to `keep`, in chunks for
+    /// [`MergedData::merge_rows`]. These writes stay when the rows of another replica with this
+    /// version replace the data.
     ///
     /// # Errors
-    /// As [`MergedData::merge_rows`], but nothing changed.
-    pub fn replace(
-        &mut self,
+    /// [`TableError`] if a row cannot be read, or `keep` fails.
+    pub fn rows_without(
+        &self,
         tables: &dyn Read,
-        rows: &[Bytes],
         version: &VersionVector,
+        keep: &mut dyn FnMut(Bytes) -> Result<(), TableError>,
     ) -> Result<(), TableError> {
-        let mut data = self.emptied();
-        for rows in rows {
-            data.merge_rows(tables, rows)?;
+        let mut chunk = codec::Encoder::new(Stamp::NEVER);
+        for delta in self.registers.deltas_without(tables, version) {
+            chunk.put(&delta?);
+            if chunk.len_bytes() >= rows::CHUNK_LEN_BYTES {
+                keep(chunk.finish())?;
+            }
         }
-        data.registers.take_place_of(&self.registers, tables, version)?;
-        *self = data;
-        Ok(())
+        keep(chunk.finish())
     }
 
     /// An empty replica with the same settings, clock and subscriber interest.

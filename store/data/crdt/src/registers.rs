@@ -859,30 +859,27 @@ impl Registers {
         }
     }
 
-    /// These registers replace `before`, whose rows are in the tables. They get its writes that are
-    /// not in `version`.
-    pub fn take_place_of(
-        &mut self,
-        before: &Registers,
-        tables: &dyn Read,
-        version: &VersionVector,
-    ) -> Result<(), TableError> {
-        for delta in before.state.names().filter_map(|id| before.state.get(&id)?.without(version)) {
-            self.merge(tables, delta)?;
-        }
-        for row in tables.range(STATE, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
-            let (key, row) = row?;
-            self.deleted_rows.insert(Bytes::copy_from_slice(&key));
-            let delta = rows::delta(&row)?;
+    /// All deltas, without the writes that are in `version`.
+    pub fn deltas_without<'a>(
+        &'a self,
+        tables: &'a dyn Read,
+        version: &'a VersionVector,
+    ) -> impl Iterator<Item = Result<Delta, TableError>> {
+        let cached = self.state.names().filter_map(|id| self.state.get(&id)).map(Ok);
+
+        let is_only_stored = |delta: &Delta| {
             let is_released =
-                matches!(&delta, Delta::Register { id, .. } if before.released_value(id).is_some());
-            if (is_released || before.is_spilled(&delta.id()))
-                && let Some(delta) = delta.without(version)
-            {
-                self.merge(tables, delta)?;
-            }
-        }
-        Ok(())
+                matches!(delta, Delta::Register { id, .. } if self.released_value(id).is_some());
+            is_released || self.is_spilled(&delta.id())
+        };
+        let stored = tables
+            .range(STATE, (Bound::Unbounded, Bound::Unbounded), Direction::Forward)
+            .map(|row| rows::delta(&row?.1))
+            .filter(move |delta| delta.as_ref().map_or(true, is_only_stored));
+
+        cached
+            .chain(stored)
+            .filter_map(|delta| delta.map(|delta| delta.without(version)).transpose())
     }
 
     pub fn changed_rows(&self) -> usize {

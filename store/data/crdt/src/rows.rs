@@ -37,7 +37,7 @@ const KEY_OVERHEAD_BYTES: usize = 16;
 /// scan.
 const CHUNK_ROWS: usize = 10_000;
 /// A chunk that has reached this size is complete.
-const CHUNK_LEN_BYTES: usize = 1 << 20;
+pub const CHUNK_LEN_BYTES: usize = 1 << 20;
 /// About how much disk space a row needs besides its names and its value.
 const ROW_OVERHEAD_BYTES: usize = 48;
 
@@ -229,8 +229,18 @@ mod tests {
         save(&mut data, &mut tables);
         write(&mut data, &tables, again, 2, "sadd unsaved 1");
 
-        let rows = rows_since(&current_tables, &VersionVector::new(), None).unwrap().rows;
-        data.replace(&tables, &[rows], &version).unwrap();
+        let mut chunks =
+            vec![rows_since(&current_tables, &VersionVector::new(), None).unwrap().rows];
+        let mut keep = |chunk| {
+            chunks.push(chunk);
+            Ok(())
+        };
+        data.rows_without(&tables, &version, &mut keep).unwrap();
+        let mut data = data.emptied();
+        let mut tables = MemoryTables::new();
+        for chunk in &chunks {
+            data.merge_rows(&tables, chunk).unwrap();
+        }
         data.check_invariants(&tables);
         write(&mut current, &current_tables, again, 1, "incr count");
         write(&mut current, &current_tables, again, 2, "sadd unsaved 1");

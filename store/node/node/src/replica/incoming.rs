@@ -8,29 +8,35 @@
 //! **Invariant:** the tables contain a part of the merged rows only together with the remaining
 //! chunks, and with the mark that these are complete. After a start, the merge continues.
 //!
+//! An outdated replica replaces its data in the same way, so it never has both the old and the new
+//! data in memory. Its old rows are deleted before the first chunk is merged.
+//!
 //! ```text
 //! key                               value
 //! number of the chunk, big-endian   the chunk
 //! 0xff                              the mark: the time of the merge, ms since 1970, big-endian
+//! 0xff 0                            nothing; it exists until all old rows are deleted
 //! ```
 
 use quorate_crdt::MergedData;
-use quorate_leaderless::Rows;
 use quorate_table::{Batch, Direction, Read, Row, TableError, TableId, Tables};
 use quorate_types::{Bytes, Time};
 use std::ops::Bound;
 
 pub const TABLE: TableId = TableId(32);
 const COMPLETE_KEY: &[u8] = &[u8::MAX];
+const REPLACED_KEY: &[u8] = &[u8::MAX, 0];
+/// The number of rows that one batch deletes.
+pub const DELETED_ROWS: usize = 10_000;
 
 /// Keeps a chunk. A first one replaces all others.
-pub fn keep(tables: &mut dyn Tables, rows: &Rows) -> Result<(), TableError> {
-    if rows.sequence == 0 {
+pub fn keep(tables: &mut dyn Tables, sequence: u64, chunk: Bytes) -> Result<(), TableError> {
+    if sequence == 0 {
         discard(tables)?;
     }
 
     let mut batch = Batch::new();
-    batch.put(TABLE, Bytes::copy_from_slice(&rows.sequence.to_be_bytes()), rows.data.clone());
+    batch.put(TABLE, Bytes::copy_from_slice(&sequence.to_be_bytes()), chunk);
     tables.commit(batch)
 }
 
@@ -43,12 +49,29 @@ pub fn discard(tables: &mut dyn Tables) -> Result<(), TableError> {
     if batch.is_empty() { Ok(()) } else { tables.commit(batch) }
 }
 
-/// Deletes all chunks, and returns them.
-pub fn take(tables: &mut dyn Tables) -> Result<Vec<Bytes>, TableError> {
-    let all = chunks(tables, Bound::Unbounded).map(|row| row.map(|(_, chunk)| chunk));
-    let all = all.collect::<Result<Vec<Bytes>, TableError>>()?;
-    discard(tables)?;
-    Ok(all)
+/// Adds the mark that the chunks replace all rows. Call [`Unmerged::begin`] with the same batch.
+pub fn mark_replaced(batch: &mut Batch) {
+    batch.put(TABLE, Bytes::from_static(REPLACED_KEY), Bytes::new());
+}
+
+/// Deletes all rows of the data and then that mark, if it exists.
+pub fn delete_replaced(tables: &mut dyn Tables) -> Result<(), TableError> {
+    if tables.get(TABLE, REPLACED_KEY)?.is_none() {
+        return Ok(());
+    }
+
+    let old = tables.snapshot();
+    let mut batch = Batch::new();
+    for table in quorate_crdt::TABLES {
+        for row in old.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+            batch.delete(table, Bytes::copy_from_slice(&row?.0));
+            if batch.len() == DELETED_ROWS {
+                tables.commit(std::mem::take(&mut batch))?;
+            }
+        }
+    }
+    batch.delete(TABLE, Bytes::from_static(REPLACED_KEY));
+    tables.commit(batch)
 }
 
 /// The complete chunks that are not merged yet.
@@ -74,6 +97,8 @@ impl Unmerged {
         let Some(mark) = tables.get(TABLE, COMPLETE_KEY)? else {
             return discard(tables).map(|()| None);
         };
+
+        delete_replaced(tables)?;
 
         let unreadable =
             |_| TableError::Corrupt { detail: "cannot read the time of a merge".into() };
@@ -112,15 +137,14 @@ fn chunks<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::{Unmerged, keep, take};
+    use super::{Bound, Bytes, Unmerged, chunks, keep, mark_replaced};
     use quorate_crdt::MergedData;
-    use quorate_leaderless::{RequestId, Rows};
     use quorate_redis_data::{Command, HashSeed};
     use quorate_table::{Batch, MemoryTables, Tables};
     use quorate_types::{Dot, NodeId, ReplicaId, Time, VersionVector};
 
     /// The rows of a replica with one key.
-    fn chunk(sequence: u64, key: &'static str) -> Rows {
+    fn chunk(sequence: u64, key: &'static str) -> Bytes {
         let mut data = MergedData::new(1, "causal");
         let mut tables = MemoryTables::new();
         let replica = ReplicaId { node: NodeId(2), incarnation: 1 };
@@ -130,21 +154,30 @@ mod tests {
         data.stage(&mut batch);
         tables.commit(batch).unwrap();
 
-        let version = VersionVector::new();
-        let data = quorate_crdt::rows_since(&tables, &version, None).unwrap().rows;
-        Rows { request: RequestId(1), sequence, state: 0, version, data, is_last: false }
+        quorate_crdt::rows_since(&tables, &VersionVector::new(), None).unwrap().rows
     }
 
     #[test]
     fn starts_merge_all_chunks_or_none() {
-        for (is_complete, registers) in [(true, 2), (false, 0)] {
+        for (is_complete, is_replaced, registers) in
+            [(true, false, 3), (true, true, 2), (false, false, 1)]
+        {
             let mut tables = MemoryTables::new();
+            let mut own = MergedData::new(1, "causal");
+            let mut batch = Batch::new();
+            own.merge_rows(&tables, &chunk(9, "own")).unwrap();
+            own.stage(&mut batch);
+            tables.commit(batch).unwrap();
+
             for (sequence, key) in [(0, "old"), (1, "old"), (2, "older"), (0, "a"), (1, "b")] {
-                keep(&mut tables, &chunk(sequence, key)).unwrap();
+                keep(&mut tables, sequence, chunk(sequence, key)).unwrap();
             }
             if is_complete {
                 let mut batch = Batch::new();
                 Unmerged::begin(&mut batch, Time(0), 0);
+                if is_replaced {
+                    mark_replaced(&mut batch);
+                }
                 tables.commit(batch).unwrap();
             }
 
@@ -158,7 +191,7 @@ mod tests {
 
             let data = MergedData::open(&tables, 1, "causal", HashSeed(7)).unwrap();
             assert_eq!(data.registers(), registers);
-            assert!(take(&mut tables).unwrap().is_empty());
+            assert!(chunks(&tables, Bound::Unbounded).next().is_none());
         }
     }
 }

@@ -6,7 +6,7 @@
 //! replica that needs compacted updates gets the rows that have changed since. The receiver
 //! keeps such rows until all have arrived, and then merges them in steps (`incoming.rs`).
 
-use super::incoming::{self, Unmerged};
+use super::incoming::{self, DELETED_ROWS, Unmerged};
 use quorate_crdt::{MergedData, TABLES, rows_since};
 use quorate_leaderless::{Fetch, Leaderless, Record, Recovered, Replicas, RequestId, Rows};
 use quorate_table::{
@@ -37,9 +37,7 @@ const OUTGOING_TIMEOUT: Duration = Duration::from_secs(60);
 /// Rows are also made durable after this many log entries.
 const PERSIST_ENTRIES: u64 = 100_000;
 
-/// Number of rows that are deleted at a time, if other nodes store the data now.
-const DELETED_ROWS: usize = 10_000;
-/// The pause between such deletions.
+/// The pause between two deletions of rows that other nodes store now.
 const DELETE_PAUSE: Duration = Duration::from_millis(20);
 /// The pause between the merges of two chunks.
 const MERGE_PAUSE: Duration = Duration::from_millis(1);
@@ -371,8 +369,8 @@ impl RowStore {
         Ok((fetch.sequence == outgoing.newest.sequence).then(|| outgoing.newest.clone()))
     }
 
-    /// Receives a chunk of another replica's rows. With the last one, begins their merge, or
-    /// replaces the data of an outdated replica by them. After an error, the data must not be used.
+    /// Receives a chunk of another replica's rows. With the last one, begins their merge. An
+    /// outdated replica drops its data first. After an error, the data must not be used.
     pub fn receive(
         &mut self,
         now: Time,
@@ -381,25 +379,35 @@ impl RowStore {
         data: &mut MergedData,
         core: &Leaderless,
     ) -> Result<(), TableError> {
-        let tables = &mut *self.tables;
-        let is_only = rows.sequence == 0 && rows.is_last;
-        if is_only { incoming::discard(tables) } else { incoming::keep(tables, &rows) }?;
+        if rows.sequence == 0 && rows.is_last && !core.is_outdated() {
+            incoming::discard(&mut *self.tables)?;
+            self.begin_merge(rows.version);
+            return data.merge_rows(self.tables(), &rows.data);
+        }
+
+        incoming::keep(&mut *self.tables, rows.sequence, rows.data)?;
         if !rows.is_last {
             return Ok(());
         }
 
-        self.begin_merge(rows.version.clone());
+        let mut batch = Batch::new();
         if core.is_outdated() {
-            let chunks = if is_only { vec![rows.data] } else { incoming::take(&mut *self.tables)? };
-            data.replace(self.tables(), &chunks, &rows.version)
-        } else if is_only {
-            data.merge_rows(self.tables(), &rows.data)
-        } else {
-            let mut batch = Batch::new();
-            let unmerged = Unmerged::begin(&mut batch, now, unix_ms);
-            self.merge = Some(Merge::in_steps(rows.version, unmerged));
-            self.commit(batch, data, core)
+            // The writes that only this replica has become further chunks.
+            let stored = self.tables.snapshot();
+            let mut sequence = rows.sequence;
+            data.rows_without(&*stored, &rows.version, &mut |chunk| {
+                sequence += 1;
+                incoming::keep(&mut *self.tables, sequence, chunk)
+            })?;
+            *data = data.emptied();
+            incoming::mark_replaced(&mut batch);
         }
+
+        assert!(!self.is_merging_in_steps(), "no rows arrive during such a merge");
+        let unmerged = Unmerged::begin(&mut batch, now, unix_ms);
+        self.merge = Some(Merge::in_steps(rows.version, unmerged));
+        self.commit(batch, data, core)?;
+        incoming::delete_replaced(&mut *self.tables)
     }
 
     /// Merges and spills the next chunk of another replica. Returns whether the merge is complete.
