@@ -58,6 +58,7 @@ jobs:
           - trial jobs
           - trial healing
           - trial neighbor
+          - bench snapshot-memory
           - bench split-speed
           - bench overload
           - bench partial-failures
@@ -71,10 +72,10 @@ jobs:
           - compat upgrade
           - trial doc-commands
     runs-on: ubuntu-24.04
-    # The tests install Debian packages, and create network namespaces.
+    # The tests install Debian packages, and create network namespaces and control groups.
     container:
       image: rust:1.90-bookworm
-      options: --privileged --init
+      options: --privileged --init --cgroupns=host
     timeout-minutes: 300
     steps:
       - uses: actions/checkout@v6

@@ -106,6 +106,10 @@ pub const BENCH: &[Trial] = &[
         about: "measure what a million waiting sagas cost, and how late timers fire; `--backlog`: behind a dead service",
     },
     Trial {
+        name: "snapshot-memory",
+        about: "find the most data with which a node and Valkey survive a snapshot under overwrites, in a container of `--mib 1024`; needs root",
+    },
+    Trial {
         name: "split-speed",
         about: "measure the CPU time of one shard with `replicas`, and how long a split of `--shard-mib 1024` delays requests",
     },

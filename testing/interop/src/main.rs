@@ -74,6 +74,7 @@ const COMMANDS: [(&str, Run); 33] = [
     ("performance", performance::run),
     ("redis-diff", redis_diff::run),
     ("redis-memory", performance::redis_memory::run),
+    ("snapshot-memory", performance::redis_memory::snapshots),
     ("saga-timers", performance::saga_timers::run),
     ("redis-packages", redis_packages::run),
     ("redis-smoke", redis_smoke::run),

@@ -151,6 +151,25 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     crate::cluster::empty_dir(&dir)
 }
 
+/// `cargo xtask bench snapshot-memory`: prints the table of `snapshot_memory.py`.
+///
+/// # Errors
+/// If a server could not be installed or started, or no control group can be created.
+pub fn snapshots(root: &Path, arguments: &[String]) -> Result<(), String> {
+    let (quorate, options) = match arguments {
+        [flag, file, options @ ..] if flag == "--binary" => (PathBuf::from(file), options),
+        options => (xtask::binary::build_optimized(root, "release")?, options),
+    };
+    let dir = root.join("target/snapshot-memory");
+    crate::cluster::empty_dir(&dir)?;
+
+    let mut python = crate::launcher::python(root, "python3");
+    python.arg(root.join("testing/interop/src/performance/snapshot_memory.py"));
+    python.arg(quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?);
+    python.arg(conda::install(root, conda::VALKEY)?);
+    xtask::steps::run(python.args(options).current_dir(dir))
+}
+
 /// Sends the command for each of these keys.
 fn send(server: &RedisServers, data: &DataSet, keys: Range<u64>) -> Result<(), String> {
     let DataSet { command, element, count, .. } = data;
