@@ -31,7 +31,7 @@ pub use memory::{MemoryEngine, MemoryTables, is_empty};
 pub use overlay::{Overlay, changed};
 pub use shard_engine::ShardEngine;
 pub use sharded::ShardedTables;
-pub use snapshot::{SnapshotCursor, SnapshotError, SnapshotWriter};
+pub use snapshot::{ChunkReader, SnapshotCursor, SnapshotError, SnapshotWriter};
 
 use quorate_types::Bytes;
 use std::fmt;

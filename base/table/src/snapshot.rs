@@ -181,38 +181,26 @@ impl From<DecodeError> for SnapshotError {
     }
 }
 
-/// Writes chunks into staged, empty tables.
-pub struct SnapshotWriter {
-    tables: Box<dyn Tables>,
+/// Checks the chunks of one snapshot, from the first one on, and returns their rows.
+#[derive(Default, Debug)]
+pub struct ChunkReader {
     next: u64,
     received: Totals,
     is_complete: bool,
 }
 
-impl fmt::Debug for SnapshotWriter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SnapshotWriter").field("next", &self.next).finish_non_exhaustive()
-    }
-}
-
-impl SnapshotWriter {
-    /// Begins with the first chunk. `tables` are empty.
+impl ChunkReader {
+    /// Whether it has read the last chunk.
     #[must_use]
-    pub fn new(tables: Box<dyn Tables>) -> Self {
-        SnapshotWriter { tables, next: 0, received: Totals::default(), is_complete: false }
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
     }
 
-    /// The sequence number of the next expected chunk.
-    #[must_use]
-    pub fn next_sequence(&self) -> u64 {
-        self.next
-    }
-
-    /// Stores the next chunk. Returns whether it was the last one.
+    /// Returns the rows of the next chunk, in order.
     ///
     /// # Errors
     /// [`SnapshotError`].
-    pub fn store(&mut self, chunk: &Bytes) -> Result<bool, SnapshotError> {
+    pub fn read(&mut self, chunk: &Bytes) -> Result<Batch, SnapshotError> {
         let body_len = chunk.len().checked_sub(CHECKSUM_LEN_BYTES).ok_or(SnapshotError::Corrupt)?;
         let body = chunk.slice(..body_len);
         if checksum(&body) != chunk[body_len..] {
@@ -245,9 +233,8 @@ impl SnapshotWriter {
             self.check_sums(&mut reader)?;
         }
         reader.finish()?;
-        self.tables.commit(batch)?;
         self.next += 1;
-        Ok(self.is_complete)
+        Ok(batch)
     }
 
     /// Compares the received rows with the totals in the last chunk.
@@ -260,12 +247,47 @@ impl SnapshotWriter {
         let sent = Totals { rows, hash: StateHash(u128::from_le_bytes(hash)) };
         if sent == self.received { Ok(()) } else { Err(SnapshotError::Corrupt) }
     }
+}
+
+/// Writes chunks into staged, empty tables.
+pub struct SnapshotWriter {
+    tables: Box<dyn Tables>,
+    chunks: ChunkReader,
+}
+
+impl fmt::Debug for SnapshotWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SnapshotWriter").field("next", &self.chunks.next).finish_non_exhaustive()
+    }
+}
+
+impl SnapshotWriter {
+    /// Begins with the first chunk. `tables` are empty.
+    #[must_use]
+    pub fn new(tables: Box<dyn Tables>) -> Self {
+        SnapshotWriter { tables, chunks: ChunkReader::default() }
+    }
+
+    /// The sequence number of the next expected chunk.
+    #[must_use]
+    pub fn next_sequence(&self) -> u64 {
+        self.chunks.next
+    }
+
+    /// Stores the next chunk. Returns whether it was the last one.
+    ///
+    /// # Errors
+    /// [`SnapshotError`].
+    pub fn store(&mut self, chunk: &Bytes) -> Result<bool, SnapshotError> {
+        self.tables.commit(self.chunks.read(chunk)?)?;
+        Ok(self.chunks.is_complete)
+    }
 
     /// The tables with the whole state in them, to be promoted.
     ///
     /// # Errors
     /// [`SnapshotError::Corrupt`] if the last chunk was not stored.
     pub fn finish(self) -> Result<Box<dyn Tables>, SnapshotError> {
-        if self.is_complete { Ok(self.tables) } else { Err(SnapshotError::Corrupt) }
+        if self.chunks.is_complete { Ok(self.tables) } else { Err(SnapshotError::Corrupt) }
     }
 }

@@ -4,8 +4,8 @@
 //! **Problem.** A store of any size must be copied while it serves requests, and the client may be
 //! slow or disconnect.
 //! **Idea.** A separate thread writes one immutable view, as fast as the client reads it.
-//! **Invariant.** All chunks are from one view. Only a few chunks are in memory, and none is on the
-//! disk. Few backups run at once.
+//! **Invariant.** All chunks are from one view. Only a few chunks are in memory.
+//! Few backups run at once.
 
 use crate::error;
 use crate::flag::Flag;
@@ -98,13 +98,13 @@ async fn write(
 ) -> Result<(), CallError> {
     if let Some(redis_keyspace) = &call.redis_keyspace {
         let skipped = call.skipped_shards.iter().copied().map(usize::from).collect();
-        return dump(redis_keyspace, skipped, None, call.flavor, out).await.map_err(|error| {
-            match error {
-                DumpError::Backup(BackupFailure::Request(failure)) => call.failed(failure),
-                DumpError::Backup(error) => CallError::unavailable(error.to_string()),
-                DumpError::Export(failure) => status(failure),
-                DumpError::Panicked => CallError::internal(error.to_string()),
-            }
+        let dumped = dump(&call.server.handle, redis_keyspace, skipped, None, call.flavor, out);
+        return dumped.await.map_err(|error| match error {
+            DumpError::Backup(BackupFailure::Request(failure)) => call.failed(failure),
+            DumpError::Backup(error) => CallError::unavailable(error.to_string()),
+            DumpError::Export(failure) => status(failure),
+            DumpError::NoRoom(_) => CallError::resource_exhausted(error.to_string()),
+            DumpError::Panicked => CallError::internal(error.to_string()),
         });
     }
 

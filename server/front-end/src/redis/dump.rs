@@ -1,15 +1,24 @@
 //! Writes a dump file of a keyspace with Redis data, for backups and for `SYNC`.
+//!
+//! All kinds of keyspaces take the same path. The router reads one shard after the other in chunks,
+//! and a [`SortedShard`] turns them into small pieces for the file.
 
 use crate::pipe::PipeWriter;
-use quorate_backup::{DumpWriter, ExportError, ShardRows};
-use quorate_driver::{BackupFailure, BackupStep, Keyspace};
+use quorate_backup::{DumpWriter, ExportError, Scratch, SortedShard};
+use quorate_driver::{BackupFailure, BackupStep, Handle, Keyspace};
 use quorate_node::{shown_ahead_ms, wall_clock_ahead_ms};
 use quorate_redis_data::rdb::Flavor;
-use quorate_redis_data::{Dataset, TransactionId, UnixMs};
-use quorate_table::Snapshot;
+use quorate_redis_data::{Dataset, PieceError, TransactionId, UnixMs};
+use quorate_table::{Snapshot, SnapshotCursor};
 use quorate_types::{Bytes, ShardSet};
 use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
+
+/// How much of a replica of this node is read at a time.
+const CHUNK_LEN_BYTES: usize = 1 << 20;
 
 /// Why there is no dump file.
 #[derive(Debug, thiserror::Error)]
@@ -18,14 +27,30 @@ pub(crate) enum DumpError {
     Backup(#[from] BackupFailure),
     #[error("this member cannot create a snapshot: {0}")]
     Export(#[from] ExportError),
+    /// Another node may have enough memory and disk space.
+    #[error("this member cannot create a snapshot: {0}")]
+    NoRoom(PieceError),
     #[error("the snapshot failed on this member")]
     Panicked,
+}
+
+impl From<PieceError> for DumpError {
+    fn from(error: PieceError) -> DumpError {
+        match error {
+            PieceError::Tables(error) => DumpError::Export(error.into()),
+            PieceError::Io(error) if error.kind() != io::ErrorKind::StorageFull => {
+                DumpError::Export(error.into())
+            }
+            PieceError::Io(_) | PieceError::TooLarge { .. } => DumpError::NoRoom(error),
+        }
+    }
 }
 
 /// Writes everything that was acknowledged before this call. With leaders, it shows one moment. Of
 /// the `skipped_shards`, it has only this node's replicas. With `only_shards`, it leaves out the
 /// keys of all others.
 pub(crate) async fn dump(
+    node: &Handle,
     keyspace: &Keyspace,
     skipped_shards: BTreeSet<usize>,
     only_shards: Option<Vec<usize>>,
@@ -36,26 +61,14 @@ pub(crate) async fn dump(
     let mut replicas: Vec<_> = skipped_shards.iter().filter_map(replica).collect();
     let mut backup = keyspace.backup_without(skipped_shards);
     let mut step = backup.next().await?;
-    let now = unix_now();
-    let mut writer = blocking(move || DumpWriter::with_flavor(out, now, flavor)).await?;
 
-    if let BackupStep::Local { upto } = step {
-        let rows = keyspace.local_rows(upto).await.map_err(BackupFailure::Request)?;
-        return blocking(move || {
-            writer.add_tables(&*rows, shown_ahead_ms(wall_clock_ahead_ms(&*rows)?))?;
-            writer.finish().map(drop)
-        })
-        .await;
-    }
-
-    let has_leader = keyspace.level().has_leader();
     let mut file = Box::new(Shards {
-        writer,
-        now,
-        has_leader,
+        node: node.clone(),
+        writer: blocking(move || DumpWriter::with_flavor(out, unix_now(), flavor)).await?,
+        has_leader: keyspace.level().has_leader(),
         only_shards,
         first_shards: ShardSet::even(keyspace.declaration().first_shard_count()),
-        rows: ShardRows::default(),
+        rows: None,
         decided: BTreeSet::new(),
     });
 
@@ -64,87 +77,103 @@ pub(crate) async fn dump(
     loop {
         let shard = if let BackupStep::Rows { shard, .. } = step { Some(shard) } else { None };
         while let Some((number, rows)) = replicas.pop_if(|(number, _)| Some(*number) > shard) {
-            file = blocking(move || file.add_shard(number, &*rows, next).map(|()| file)).await?;
+            file = blocking(move || file.add_replica(number, rows, next).map(|()| file)).await?;
             next = u8::try_from(number).ok();
         }
 
         let BackupStep::Rows { shard, rows, is_first, is_last } = step else {
             return blocking(move || file.writer.finish().map(drop)).await;
         };
-        file =
-            blocking(move || file.add_rows(shard, &rows, is_first, is_last).map(|()| file)).await?;
+        file = blocking(move || file.add_chunk(shard, &rows, is_first).map(|()| file)).await?;
+        if is_last {
+            file = blocking(move || file.write_shard(shard, None).map(|()| file)).await?;
+        }
         next = u8::try_from(shard).ok();
         step = backup.next().await?;
     }
 }
 
-/// A file that gets the rows of one shard after the other. Only one shard is in memory.
+/// A file that gets the rows of one shard after the other.
 struct Shards {
+    node: Handle,
     writer: DumpWriter<PipeWriter>,
-    /// The file lacks the keys that have expired at this time.
-    now: UnixMs,
     has_leader: bool,
     only_shards: Option<Vec<usize>>,
     /// The shards before any split.
     first_shards: ShardSet,
-    rows: ShardRows,
+    /// The chunks of the current shard.
+    rows: Option<SortedShard>,
     /// The transactions that the shards so far have committed. Lower shards may not have finished
     /// them.
     decided: BTreeSet<TransactionId>,
 }
 
 impl Shards {
-    fn add_rows(
-        &mut self,
-        number: usize,
-        chunk: &Bytes,
-        is_first: bool,
-        is_last: bool,
-    ) -> Result<(), ExportError> {
-        if self.has_leader {
-            return self
-                .rows
-                .add(chunk, is_first)?
-                .map_or(Ok(()), |rows| self.add_shard(number, &*rows, None));
-        }
-        let shard = self.rows.merge(chunk, is_first, self.now)?;
-        if is_last { self.writer.add(shard, 0) } else { Ok(()) }
+    fn is_wanted(&self, number: usize) -> bool {
+        self.only_shards.as_ref().is_none_or(|only| only.contains(&number))
     }
 
-    /// A replica that is behind may have missed a split. So the buckets from `next` on are left
-    /// out: the file has them from a higher shard.
-    fn add_shard(
+    /// A first chunk replaces all earlier ones.
+    fn add_chunk(&mut self, number: usize, chunk: &Bytes, is_first: bool) -> Result<(), DumpError> {
+        if is_first {
+            let node = self.node.clone();
+            let scratch = Scratch {
+                dir: node.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf),
+                has_space: Arc::new(move || node.has_spare_disk_space()),
+            };
+            self.rows = Some(SortedShard::new(self.has_leader, self.is_wanted(number), &scratch));
+        }
+        Ok(self.rows.as_mut().expect("a shard starts with its first chunk").add(chunk)?)
+    }
+
+    /// Writes a replica of this node. `next` is as in [`Shards::write_shard`].
+    fn add_replica(
         &mut self,
         number: usize,
-        rows: &dyn Snapshot,
+        rows: Arc<dyn Snapshot>,
         next: Option<u8>,
-    ) -> Result<(), ExportError> {
-        let mut shard = Dataset::load_chunk(rows, 0, 1)?;
-        shard.finish_all(&mut self.decided);
-        if let Some(next) = next.filter(|next| u16::from(*next) < shard.buckets().end) {
-            drop(shard.split_off(next));
+    ) -> Result<(), DumpError> {
+        let mut cursor = Some(SnapshotCursor::default());
+        while let Some(at) = cursor {
+            let (chunk, after) = rows.chunk(&at, CHUNK_LEN_BYTES).map_err(ExportError::Tables)?;
+            self.add_chunk(number, &chunk, at.sequence() == 0)?;
+            cursor = after;
         }
-        let is_wanted = self.only_shards.as_ref().is_none_or(|only| only.contains(&number));
+
+        // The tables can drop these rows, however slowly the client reads.
+        drop(rows);
+        self.write_shard(number, next)
+    }
+
+    /// Writes the current shard after its last chunk. A replica that is behind may have missed a
+    /// split. So the buckets from `next` on are left out: the file has them from a higher shard.
+    fn write_shard(&mut self, number: usize, next: Option<u8>) -> Result<(), DumpError> {
+        let rows = self.rows.take().expect("a shard has a chunk");
+        let next = next.filter(|next| u16::from(*next) < rows.buckets().end);
+
         // If its leader changes between the dumps of two nodes, a shard can be in neither of them.
         if self.only_shards.is_some() {
             // The rows know only the boundaries that splits have added.
             let declared = self.first_shards.buckets(number);
-            let end = declared.end.min(shard.buckets().end);
-            self.writer.note_part(if is_wanted { declared.start..end } else { 0..0 })?;
+            let end = declared.end.min(next.map_or(rows.buckets().end, u16::from));
+            let buckets = if self.is_wanted(number) { declared.start..end } else { 0..0 };
+            self.writer.note_part(buckets)?;
         }
-        if is_wanted {
-            self.writer.add(&shard, shown_ahead_ms(wall_clock_ahead_ms(rows)?))
-        } else {
-            Ok(())
-        }
+
+        let ahead_ms = wall_clock_ahead_ms(rows.other_rows()).map_err(ExportError::Tables)?;
+        let mut write = |mut piece: Dataset| {
+            drop(next.map(|next| piece.split_off(next)));
+            self.writer.add(&piece, shown_ahead_ms(ahead_ms))
+        };
+        Ok(rows.finish(&mut self.decided, &|| self.node.has_spare_memory(), &mut write)?)
     }
 }
 
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, ExportError> + Send + 'static,
+async fn blocking<T: Send + 'static, E: Into<DumpError> + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, DumpError> {
     let done = tokio::task::spawn_blocking(work).await;
-    Ok(done.map_err(|_| DumpError::Panicked)??)
+    done.map_err(|_| DumpError::Panicked)?.map_err(Into::into)
 }
 
 fn unix_now() -> UnixMs {

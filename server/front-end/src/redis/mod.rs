@@ -431,9 +431,11 @@ impl Store for RedisStore {
         let led = if only_led { keyspace.led_shards().await } else { Ok(None) };
         let led = led.map_err(|failure| CommandFailure::from(failure).reply())?;
         let (out, chunks) = crate::pipe::pipe();
+        let node = self.inner.handle.clone();
         let writing = tokio::spawn(async move {
             let _permit = permit;
-            dump(&keyspace, [].into(), led, Flavor::Redis, out).await.map_err(|error| match error {
+            let dumped = dump(&node, &keyspace, [].into(), led, Flavor::Redis, out).await;
+            dumped.map_err(|error| match error {
                 DumpError::Backup(BackupFailure::Request(failure)) => {
                     CommandFailure::from(failure).reply()
                 }

@@ -8,7 +8,7 @@ use crate::collections::hash_seed::HashSeed;
 use crate::databases::database::Database;
 use crate::databases::effect::{Applied, Effect};
 use crate::databases::entry::UnixMs;
-use crate::databases::rows::{self, KeyFilter, Stored};
+use crate::databases::rows::{self, Stored};
 use crate::databases::state::ReplicatedState;
 use crate::databases::taken_expiries::TakenExpiries;
 use crate::databases::undo::Savepoint;
@@ -111,10 +111,7 @@ impl Dataset {
     /// # Panics
     /// If it would have no database.
     pub fn load(tables: &dyn Read, databases: u16) -> Result<Dataset, TableError> {
-        Ok(Dataset::of(ReplicatedState::new(
-            rows::load(tables, KeyFilter::WHOLE, None)?,
-            databases,
-        )))
+        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, None)?, databases)))
     }
 
     /// As [`Dataset::load`], but with this seed instead of the stored one.
@@ -126,10 +123,7 @@ impl Dataset {
         databases: u16,
         hash_seed: HashSeed,
     ) -> Result<Dataset, TableError> {
-        Ok(Dataset::of(ReplicatedState::new(
-            rows::load(tables, KeyFilter::WHOLE, Some(hash_seed))?,
-            databases,
-        )))
+        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, Some(hash_seed))?, databases)))
     }
 
     /// About how many bytes [`Dataset::load`] reads from these tables.
@@ -140,23 +134,9 @@ impl Dataset {
         rows::stored_len_bytes(tables)
     }
 
-    /// How many chunks the state should be loaded in, so that each needs little memory.
-    ///
-    /// # Errors
-    /// As [`Dataset::load`].
-    pub fn chunks(tables: &dyn Read) -> Result<u64, TableError> {
-        rows::chunks(tables)
-    }
-
-    /// As [`Dataset::load`], but only loads the chunk with this number. Each key is in one chunk.
-    ///
-    /// # Errors
-    /// As [`Dataset::load`].
-    pub fn load_chunk(tables: &dyn Read, number: u64, chunks: u64) -> Result<Dataset, TableError> {
-        Ok(Dataset::of(ReplicatedState::new(
-            rows::load(tables, KeyFilter { number, chunks }, None)?,
-            1,
-        )))
+    /// A dataset with only the databases that are stored.
+    pub(crate) fn of_stored(stored: Stored) -> Dataset {
+        Dataset::of(ReplicatedState::new(stored, 1))
     }
 
     /// Adds the rows of everything that has changed since the last call to `batch`. They correspond

@@ -52,6 +52,7 @@ mod interpreter;
 mod limits;
 mod lua;
 mod number;
+mod pieces;
 mod published;
 pub mod pubsub;
 pub mod rdb;
@@ -60,6 +61,7 @@ mod request;
 mod rights;
 mod scope;
 mod shards;
+mod sorted_rows;
 mod spec;
 mod table;
 pub mod transfer;
@@ -100,6 +102,7 @@ pub use limits::write_limits::{
     ENTRY_LEN_MAX_BYTES, MemoryMeter, Reservations, VALUE_LEN_MAX_BYTES,
 };
 pub use number::{add_decimals, parse_score};
+pub use pieces::{PieceError, Pieces, Sort, SortPair, SortedPairs};
 pub use refusal::{Lacking, Refusal};
 pub use request::{Request, Response, Watched};
 pub use rights::{Rights, Span};
@@ -111,5 +114,6 @@ pub use shards::shard_request::{
     ShardRequest, ShardResponse, Step, Vote,
 };
 pub use shards::transfer_steps::{ExportLost, LocalExport, as_commands};
+pub use sorted_rows::SortedRows;
 pub use spec::{Group, Spec};
 pub use table::{commands, find};

@@ -2,13 +2,15 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
-use quorate_redis_data::{Command, Dataset, Effect, TABLES, UnixMs};
+use quorate_redis_data::{
+    Change, Command, Dataset, Effect, Pieces, SortPair, SortedRows, TABLES, Transaction,
+    TransactionId, UnixMs, bucket,
+};
 use quorate_redis_oracle::{Step, sequence};
-use quorate_resp::Reply;
 use quorate_table::{Batch, Direction, MemoryTables, Read, Tables};
 use quorate_testkit::seeds;
-use quorate_types::{Bytes, Rng};
-use std::collections::BTreeMap;
+use quorate_types::{Bytes, Rng, Term};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 /// Rows in all tables.
@@ -123,6 +125,7 @@ fn a_dataset_survives_a_restart() {
             );
         }
         check_responses(&leader, &follower.dataset);
+        check_pieces(&follower.tables, 1, &BTreeSet::new());
         check_nothing_is_left(follower.dataset, follower.tables);
     }
 }
@@ -220,6 +223,9 @@ fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
                     dataset.state_hash(),
                     "seed {seed}, moment {moment}"
                 );
+                if moment % 50 == 0 {
+                    check_pieces(&tables, 100_000, &BTreeSet::new());
+                }
                 if rng.chance(1, 3) {
                     dataset = loaded;
                 }
@@ -279,35 +285,108 @@ fn a_key_longer_than_a_page_keeps_its_parts() {
     }
 }
 
+/// The pieces of a backup must have each key of the loaded dataset once, with the same value.
+fn check_pieces(tables: &MemoryTables, piece_len_bytes: u64, decided: &BTreeSet<TransactionId>) {
+    let mut whole = Dataset::load(tables, 2).unwrap();
+    whole.finish_all(&mut decided.clone());
+    let keys = |dataset: &Dataset| -> BTreeSet<(u16, Bytes)> {
+        let of = |database| {
+            let keys = dataset.keys(database, UnixMs(i64::MIN));
+            keys.map(move |key| (database, Bytes::copy_from_slice(key)))
+        };
+        (0..2).flat_map(of).collect()
+    };
+
+    let mut rows = SortedRows::new(&|| Box::new(Vec::<SortPair>::new()), true);
+    for table in TABLES {
+        for row in tables.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+            let (key, value) = row.unwrap();
+            rows.add(table, &key, value).unwrap();
+        }
+    }
+
+    let mut missing = keys(&whole);
+    let mut check = |piece: Dataset| {
+        let own = keys(&piece);
+        assert!(own.iter().all(|key| missing.remove(key)), "a key is surplus");
+        let mut expected = whole.clone();
+        for (database, key) in &keys(&whole) - &own {
+            expected.apply(&Effect { database, change: Change::Delete { key } });
+        }
+        assert_eq!(piece.state_hash(), expected.state_hash());
+        Ok(())
+    };
+    let mut pieces = Pieces::new(piece_len_bytes, &|| true, &mut check);
+    rows.finish(&mut decided.clone(), &mut pieces).unwrap();
+    assert!(missing.is_empty(), "{missing:?}");
+}
+
+/// Its members have their own rows.
+fn add_large_set(dataset: &mut Dataset, key: &[u8]) {
+    let members: Vec<Vec<u8>> = (0..600).map(|member| format!("{member:0100}").into()).collect();
+    let words = [b"SADD", key].into_iter().chain(members.iter().map(Vec::as_slice));
+    run(dataset, &words.collect::<Vec<_>>());
+}
+
 #[test]
-fn a_dataset_can_be_loaded_in_chunks() {
+fn pieces_leave_out_the_old_names_of_collections() {
+    assert!(bucket(b"b") < 128 && bucket(b"a") >= 128);
     let mut dataset = Dataset::new(2);
     let mut tables = MemoryTables::new();
-    for number in 0..200 {
-        let name = number.to_string();
-        run(&mut dataset, &[b"SET", name.as_bytes(), b"v"]);
-        run(
-            &mut dataset,
-            &[b"SADD", format!("s{}", number % 3).as_bytes(), &[b'x'; 100], name.as_bytes()],
-        );
-    }
+    add_large_set(&mut dataset, b"a");
     tables.commit(stage(&mut dataset)).unwrap();
-    assert_eq!(Dataset::chunks(&tables).unwrap(), 1);
-    let sizes = |dataset: &Dataset| -> BTreeMap<Bytes, Reply> {
-        let size = |key: &[u8]| {
-            let key = Bytes::copy_from_slice(key);
-            let args = vec![Bytes::from("MEMORY"), Bytes::from("USAGE"), key.clone()];
-            (key, dataset.read(UnixMs(0), 0, &Command::parse(args, 0).unwrap()))
+
+    // No row of this half says that the old name is gone.
+    run(&mut dataset, &[b"RENAME", b"a", b"b"]);
+    drop(dataset.split_off(128));
+    let mut batch = Batch::new();
+    dataset.stage(&mut batch, 0);
+    tables.commit(batch).unwrap();
+    check_pieces(&tables, 1, &BTreeSet::new());
+
+    // Neither does a row after a flush.
+    run(&mut dataset, &[b"MOVE", b"b", b"1"]);
+    run(&mut dataset, &[b"FLUSHDB"]);
+    tables.commit(stage(&mut dataset)).unwrap();
+    check_pieces(&tables, 1, &BTreeSet::new());
+}
+
+#[test]
+fn pieces_contain_the_prepared_transactions_that_are_decided() {
+    let long = format!("SET long {}", "x".repeat(200_000));
+    let transactions = [
+        vec!["RENAME set renamed", "COPY text copy", "LPOP list"],
+        vec!["COPY set set DB 1", "FLUSHDB", "SET new 1"],
+        // This record has parts.
+        vec![&long, "RENAME list moved"],
+    ];
+    for lines in transactions {
+        let mut dataset = Dataset::new(2);
+        add_large_set(&mut dataset, b"set");
+        run(&mut dataset, &[b"MSET", b"text", b"1", b"other", b"2"]);
+        run(&mut dataset, &[b"RPUSH", b"list", b"a", b"b"]);
+
+        let parse = |line: &str| {
+            Command::parse(line.split(' ').map(|word| word.to_owned().into()).collect(), 0).unwrap()
         };
-        dataset.keys(0, UnixMs(0)).map(size).collect()
-    };
-    let mut all = BTreeMap::new();
-    for number in 0..4 {
-        let chunk = sizes(&Dataset::load_chunk(&tables, number, 4).unwrap());
-        assert!((20..90).contains(&chunk.len()), "{}", chunk.len());
-        all.extend(chunk);
+        let commands = lines.into_iter().map(parse).collect();
+        let id = TransactionId { coordinator: 1, term: Term(1), number: 1 };
+        dataset.record();
+        dataset.prepare(
+            UnixMs(0),
+            0,
+            id,
+            &Transaction { watched: Vec::new(), commands },
+            usize::MAX,
+        );
+        dataset.stop_recording();
+        assert!(dataset.has_prepared());
+
+        let mut tables = MemoryTables::new();
+        tables.commit(stage(&mut dataset)).unwrap();
+        check_pieces(&tables, 1, &BTreeSet::new());
+        check_pieces(&tables, 1, &[id].into());
     }
-    assert_eq!(all, sizes(&dataset));
 }
 
 fn pages_len_bytes(tables: &MemoryTables) -> usize {

@@ -25,6 +25,7 @@ mod mirror;
 mod redis;
 mod restore;
 mod sort;
+mod sorted_shard;
 mod status;
 mod value_file;
 
@@ -37,5 +38,7 @@ pub use hash_seed::random_hash_seed;
 pub use mirror::Mirror;
 pub use redis::{DumpWriter, ShardRows};
 pub use restore::{FillError, Filled, LEASE_OF_UNKNOWN_TTL_S};
+pub use sort::Scratch;
+pub use sorted_shard::{SHARD_SORT_MEMORY_BYTES, SortedShard};
 pub use status::BackupStatus;
 pub use value_file::{ValueFile, ValueFileError};

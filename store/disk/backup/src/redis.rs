@@ -1,21 +1,18 @@
 //! Writes Redis data as a Redis dump file, from its start to its end.
 //!
-//! The data is in memory, and its owner cannot stop while a file is written. But a view of its
-//! tables is immutable: a second copy is loaded from it, part by part. So this needs memory for one
-//! part, and no space on a disk.
+//! It gets the data in pieces, such as those of a [`SortedShard`](crate::SortedShard).
 
 use crate::export::ExportError;
 use crate::hash_seed::random_hash_seed;
 use quorate_crdt::MergedData;
 use quorate_redis_data::rdb::{Flavor, Writer};
 use quorate_redis_data::{DATABASES_DEFAULT, Dataset, UnixMs};
-use quorate_table::{MemoryTables, Snapshot, SnapshotWriter, TableError};
+use quorate_table::TableError;
 use quorate_types::Bytes;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
-use std::sync::Arc;
 
-/// All methods fail with an [`ExportError`].
+/// Its methods fail if the sink does.
 pub struct DumpWriter<W> {
     writer: Writer<W>,
     now: UnixMs,
@@ -46,15 +43,8 @@ impl<W: Write> DumpWriter<W> {
         Ok(self.writer.buckets(&buckets.map(|bucket| bucket as u8).collect::<Vec<_>>())?)
     }
 
-    /// Writes all rows of a keyspace with one shard.
-    pub fn add_tables(&mut self, rows: &dyn Snapshot, ahead_ms: i64) -> Result<(), ExportError> {
-        let chunks = Dataset::chunks(rows)?;
-        (0..chunks)
-            .try_for_each(|number| self.add(&Dataset::load_chunk(rows, number, chunks)?, ahead_ms))
-    }
-
     /// Writes a part. The wall clock is `ahead_ms` ahead of the time that its keys expire by.
-    pub fn add(&mut self, part: &Dataset, ahead_ms: i64) -> Result<(), ExportError> {
+    pub fn add(&mut self, part: &Dataset, ahead_ms: i64) -> io::Result<()> {
         self.add_functions(part)?;
         for (digest, text) in part.loaded_scripts() {
             if self.scripts.insert(digest.to_vec()) {
@@ -98,37 +88,15 @@ impl<W: Write> DumpWriter<W> {
 /// Collects the rows of one shard after the other. A first chunk replaces all earlier ones.
 #[derive(Default)]
 pub struct ShardRows {
-    with_leader: Option<SnapshotWriter>,
     merged: Option<Box<MergedData>>,
 }
 
 impl ShardRows {
-    /// Adds a chunk of a shard with a leader. Returns its rows after the last one.
-    ///
-    /// # Errors
-    /// [`TableError`] if the chunk is invalid.
-    pub fn add(
-        &mut self,
-        chunk: &Bytes,
-        is_first: bool,
-    ) -> Result<Option<Arc<dyn Snapshot>>, TableError> {
-        let corrupt =
-            |error| TableError::Corrupt { detail: format!("the rows of a shard: {error}").into() };
-        let earlier = self.with_leader.take().filter(|_| !is_first);
-        let mut rows =
-            earlier.unwrap_or_else(|| SnapshotWriter::new(Box::new(MemoryTables::new())));
-        if rows.store(chunk).map_err(corrupt)? {
-            return Ok(Some(rows.finish().map_err(corrupt)?.snapshot()));
-        }
-        self.with_leader = Some(rows);
-        Ok(None)
-    }
-
     /// Adds a chunk of a shard without a leader. Returns its data so far, which can lack the keys
     /// that have expired at `now`: while a replica is away, these may not fit into memory.
     ///
     /// # Errors
-    /// As above.
+    /// [`TableError`] if the chunk is invalid.
     pub fn merge(
         &mut self,
         chunk: &Bytes,

@@ -3,28 +3,36 @@
 //! Pairs are collected up to a limit, then written to a scratch file as a sorted run. At the end,
 //! the runs are merged. The file is unnamed, so it disappears with the process.
 
+use quorate_redis_data::{Sort, SortPair, SortedPairs};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The memory limit for collected pairs.
-const GATHERED_LEN_BYTES: usize = 32 << 20;
-/// The read buffer for each run.
-const READ_AHEAD_LEN_BYTES: usize = 16 << 10;
+/// The memory limit for collected pairs. The read buffers of the runs share as much.
+const GATHERED_LEN_BYTES: usize = 4 << 20;
+/// The limits for the read buffer of one run. The smallest ones suffice for 32 GiB.
+const READ_AHEAD_MIN_BYTES: usize = 512;
+const READ_AHEAD_MAX_BYTES: usize = 64 << 10;
+const WRITE_BUFFER_LEN_BYTES: usize = 256 << 10;
 /// The approximate memory of a pair besides its bytes.
-const PAIR_OVERHEAD_BYTES: usize = 64;
+const PAIR_OVERHEAD_BYTES: usize = 128;
 
-type Pair = (Vec<u8>, Vec<u8>);
+/// Where temporary files go.
+#[derive(Clone)]
+pub struct Scratch {
+    pub dir: PathBuf,
+    /// Whether a few more MiB may be written there.
+    pub has_space: Arc<dyn Fn() -> bool + Send + Sync>,
+}
 
 pub(crate) struct Sorter {
-    scratch: PathBuf,
+    scratch: Scratch,
     max_len_bytes: usize,
-    gathered: Vec<Pair>,
+    gathered: Vec<SortPair>,
     gathered_len_bytes: usize,
     file: Option<File>,
     /// Where each run ends in the file.
@@ -37,82 +45,84 @@ impl Sorter {
         Sorter::with_limit(scratch, GATHERED_LEN_BYTES)
     }
 
-    fn with_limit(scratch: PathBuf, max_len_bytes: usize) -> Self {
+    /// It fails as soon as `scratch` has no more space.
+    pub(crate) fn within(scratch: Scratch) -> Self {
+        Sorter { scratch, ..Sorter::new(PathBuf::new()) }
+    }
+
+    pub(crate) fn with_limit(dir: PathBuf, max_len_bytes: usize) -> Self {
+        let scratch = Scratch { dir, has_space: Arc::new(|| true) };
         let gathered = Vec::new();
         let ends = Vec::new();
         Sorter { scratch, max_len_bytes, gathered, gathered_len_bytes: 0, file: None, ends }
     }
 
-    pub(crate) fn push(&mut self, key: Vec<u8>, value: Vec<u8>) -> io::Result<()> {
-        self.gathered_len_bytes += key.len() + value.len() + PAIR_OVERHEAD_BYTES;
-        self.gathered.push((key, value));
-        if self.gathered_len_bytes > self.max_len_bytes { self.write_run() } else { Ok(()) }
-    }
-
     fn write_run(&mut self) -> io::Result<()> {
+        let mut end = self.ends.last().copied().unwrap_or_default();
+        if !(self.scratch.has_space)() {
+            let text = format!(
+                "it needs more than {} MiB of temporary space in {}, and that disk is almost full: \
+                 free some space, or use another node",
+                (end + self.gathered_len_bytes as u64) >> 20,
+                self.scratch.dir.display()
+            );
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+
         self.gathered.sort_unstable();
         let file = match self.file.take() {
             Some(file) => file,
-            None => tempfile::tempfile_in(&self.scratch)?,
+            None => tempfile::tempfile_in(&self.scratch.dir)?,
         };
-        let mut end = self.ends.last().copied().unwrap_or_default();
-        let mut out = BufWriter::new(file);
-        for (key, value) in self.gathered.drain(..) {
-            out.write_all(&(key.len() as u64).to_le_bytes())?;
-            out.write_all(&(value.len() as u64).to_le_bytes())?;
-            out.write_all(&key)?;
-            out.write_all(&value)?;
-            end += 16 + (key.len() + value.len()) as u64;
+        let mut out = BufWriter::with_capacity(WRITE_BUFFER_LEN_BYTES, file);
+        for bytes in self.gathered.drain(..).flat_map(<[Vec<u8>; 2]>::from) {
+            let len = u32::try_from(bytes.len()).map_err(io::Error::other)?.to_le_bytes();
+            out.write_all(&len)?;
+            out.write_all(&bytes)?;
+            end += (len.len() + bytes.len()) as u64;
         }
+
         self.file = Some(out.into_inner().map_err(io::IntoInnerError::into_error)?);
         self.ends.push(end);
         self.gathered_len_bytes = 0;
         Ok(())
     }
 
+    pub(crate) fn push(&mut self, key: Vec<u8>, value: Vec<u8>) -> io::Result<()> {
+        self.gathered_len_bytes += key.capacity() + value.capacity() + PAIR_OVERHEAD_BYTES;
+        self.gathered.push((key, value));
+        if self.gathered_len_bytes > self.max_len_bytes { self.write_run() } else { Ok(()) }
+    }
+
     /// Returns all pairs by key.
-    pub(crate) fn finish(mut self) -> io::Result<Sorted> {
-        let file = self.file.take().map(Arc::new);
-        self.gathered.sort_unstable();
-        let mut runs = vec![Run::Gathered(self.gathered.into_iter())];
-        let starts = std::iter::once(0).chain(self.ends.iter().copied());
-        for (start, end) in starts.zip(self.ends.iter().copied()) {
-            let file = Arc::clone(file.as_ref().expect("a run was written to it"));
-            let part = Part { file, at: start, end };
-            runs.push(Run::Written(BufReader::with_capacity(READ_AHEAD_LEN_BYTES, part)));
+    pub(crate) fn finish(mut self) -> io::Result<SortedPairs> {
+        if self.file.is_none() {
+            return Box::new(self.gathered).finish();
         }
-        let mut heads = BinaryHeap::with_capacity(runs.len());
-        for (number, run) in runs.iter_mut().enumerate() {
-            heads.extend(run.next()?.map(|pair| Reverse((pair, number))));
+        self.write_run()?;
+
+        let file = Arc::new(self.file.take().expect("a run was written to it"));
+        let read_ahead_bytes = (self.max_len_bytes / self.ends.len())
+            .clamp(READ_AHEAD_MIN_BYTES, READ_AHEAD_MAX_BYTES);
+        let mut merge = Merge { runs: Vec::new(), heads: BinaryHeap::new() };
+        let mut at = 0;
+        for end in self.ends {
+            let part = Part { file: file.clone(), at, end };
+            merge.runs.push(BufReader::with_capacity(read_ahead_bytes, part));
+            merge.read_head(merge.runs.len() - 1)?;
+            at = end;
         }
-        Ok(Sorted { runs, heads })
+        Ok(Box::new(std::iter::from_fn(move || merge.next().transpose())))
     }
 }
 
-/// Sorted pairs in memory, or in the file.
-enum Run {
-    Gathered(std::vec::IntoIter<Pair>),
-    Written(BufReader<Part>),
-}
+impl Sort for Sorter {
+    fn push(&mut self, key: Vec<u8>, value: Vec<u8>) -> io::Result<()> {
+        Sorter::push(self, key, value)
+    }
 
-impl Run {
-    fn next(&mut self) -> io::Result<Option<Pair>> {
-        match self {
-            Run::Gathered(pairs) => Ok(pairs.next()),
-            Run::Written(part) if part.buffer().is_empty() && part.get_ref().is_over() => Ok(None),
-            Run::Written(part) => {
-                let mut lengths = [0; 16];
-                part.read_exact(&mut lengths)?;
-                let [key, value] = [0, 8].map(|at| {
-                    u64::from_le_bytes(lengths[at..at + 8].try_into().expect("eight bytes"))
-                        as usize
-                });
-                let mut pair = (vec![0; key], vec![0; value]);
-                part.read_exact(&mut pair.0)?;
-                part.read_exact(&mut pair.1)?;
-                Ok(Some(pair))
-            }
-        }
+    fn finish(self: Box<Self>) -> io::Result<SortedPairs> {
+        Sorter::finish(*self)
     }
 }
 
@@ -121,12 +131,6 @@ struct Part {
     file: Arc<File>,
     at: u64,
     end: u64,
-}
-
-impl Part {
-    fn is_over(&self) -> bool {
-        self.at == self.end
-    }
 }
 
 impl Read for Part {
@@ -139,24 +143,37 @@ impl Read for Part {
     }
 }
 
-/// Pairs by key. Do not continue after an error.
-pub(crate) struct Sorted {
-    runs: Vec<Run>,
-    heads: BinaryHeap<Reverse<(Pair, usize)>>,
+/// Merges the runs.
+struct Merge {
+    runs: Vec<BufReader<Part>>,
+    /// The next key of each run, with the number of the run. Its value is not read yet: one large
+    /// value for each run would need memory in proportion to the data.
+    heads: BinaryHeap<Reverse<(Vec<u8>, usize)>>,
 }
 
-impl Iterator for Sorted {
-    type Item = io::Result<Pair>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let mut head = self.heads.peek_mut()?;
-        let number = head.0.1;
-        match self.runs[number].next() {
-            Ok(Some(pair)) => Some(Ok(std::mem::replace(&mut head.0.0, pair))),
-            Ok(None) => Some(Ok(PeekMut::pop(head).0.0)),
-            Err(error) => Some(Err(error)),
-        }
+impl Merge {
+    fn next(&mut self) -> io::Result<Option<SortPair>> {
+        let Some(Reverse((key, number))) = self.heads.pop() else { return Ok(None) };
+        let value = read_bytes(&mut self.runs[number])?;
+        self.read_head(number)?;
+        Ok(Some((key, value)))
     }
+
+    fn read_head(&mut self, number: usize) -> io::Result<()> {
+        let run = &mut self.runs[number];
+        if !run.buffer().is_empty() || run.get_ref().at < run.get_ref().end {
+            self.heads.push(Reverse((read_bytes(run)?, number)));
+        }
+        Ok(())
+    }
+}
+
+fn read_bytes(run: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut len = [0; size_of::<u32>()];
+    run.read_exact(&mut len)?;
+    let mut bytes = vec![0; u32::from_le_bytes(len) as usize];
+    run.read_exact(&mut bytes)?;
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -169,7 +186,7 @@ mod tests {
 
         #[test]
         fn any_pairs_come_out_sorted(
-            pairs in prop::collection::vec((prop::collection::vec(0..4_u8, 0..5), prop::collection::vec(any::<u8>(), 0..40)), 0..200),
+            pairs in prop::collection::hash_map(prop::collection::vec(0..4_u8, 0..5), prop::collection::vec(any::<u8>(), 0..40), 0..100),
             max_len_bytes in prop::sample::select(vec![1, 500, 3000, 1 << 20]),
         ) {
             let mut sorter = Sorter::with_limit(std::env::temp_dir(), max_len_bytes);
@@ -177,7 +194,7 @@ mod tests {
                 sorter.push(key, value).unwrap();
             }
             let found: Vec<_> = sorter.finish().unwrap().map(Result::unwrap).collect();
-            let mut expect = pairs;
+            let mut expect = Vec::from_iter(pairs);
             expect.sort();
             prop_assert_eq!(found, expect);
         }

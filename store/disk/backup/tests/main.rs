@@ -3,3 +3,4 @@
 mod backups;
 mod bolt_files;
 mod redis_data;
+mod sorted_shard;

@@ -28,7 +28,6 @@ pub(crate) struct Backup {
     barriers: Vec<LogIndex>,
     /// The shards that are left out.
     skipped: BTreeSet<usize>,
-    is_everywhere: bool,
     /// How many shards are still to be read. The last of them is the current one.
     left: usize,
     /// Identifies this attempt to read the current shard.
@@ -56,11 +55,10 @@ enum BackupRound {
 type End = Poll<Result<BackupStep, BackupFailure>>;
 
 impl Backup {
-    pub fn new(skipped: BTreeSet<usize>, is_everywhere: bool) -> Backup {
+    pub fn new(skipped: BTreeSet<usize>) -> Backup {
         Backup {
             barriers: Vec::new(),
             skipped,
-            is_everywhere,
             left: 0,
             reader: 0,
             chunk: 0,
@@ -116,9 +114,6 @@ impl Backup {
             let ShardResponse::Replies(_) = call.outcome.map_err(BackupFailure::Request)? else {
                 return Poll::Ready(Err(RequestFailure::NotApplied.into()));
             };
-        }
-        if self.is_everywhere && !context.shards().is_sharded && self.skipped.is_empty() {
-            return Poll::Ready(Ok(BackupStep::Local { upto: context.session.seen }));
         }
         let backup = context.random();
         self.send_to_all(context, &ShardRequest::Barrier(BarrierRequest::Begin { backup }));

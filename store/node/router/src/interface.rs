@@ -141,8 +141,6 @@ pub enum Input {
     Backup {
         /// The shards to leave out, because they are unavailable.
         skipped: std::collections::BTreeSet<usize>,
-        /// Whether every node has a copy of the keyspace.
-        is_everywhere: bool,
     },
     /// A shard has responded, with its data at the log index `seen`.
     Response { call: CallId, body: ShardResponse, seen: LogIndex },
@@ -232,9 +230,6 @@ pub enum Warning {
 /// they show one moment.
 #[derive(Clone, PartialEq, Debug)]
 pub enum BackupStep {
-    /// The keyspace is not sharded, so this node has all data. Its rows are the backup once they
-    /// contain this log index. There is no further step.
-    Local { upto: LogIndex },
     /// The next chunk of the rows of a shard. After a failure, the first chunk arrives again, and
     /// the earlier ones are void. The caller requests the next step with [`Input::Continue`].
     Rows { shard: usize, rows: Bytes, is_first: bool, is_last: bool },

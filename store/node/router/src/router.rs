@@ -91,8 +91,8 @@ impl Router {
                 context.send_to_all(&ShardRequest::Commands(Vec::new()));
                 *job = Some(Job::Observe);
             }
-            (Input::Backup { skipped, is_everywhere }, _) => {
-                *job = Some(Job::Backup(Box::new(Backup::new(skipped, is_everywhere))));
+            (Input::Backup { skipped }, _) => {
+                *job = Some(Job::Backup(Box::new(Backup::new(skipped))));
             }
             (Input::Response { call, body, seen }, _) => context.on_response(call, body, seen),
             (Input::Failed { call, failure }, _) => {

@@ -657,7 +657,7 @@ fn a_backup_counts_only_if_all_shards_confirm_their_barriers() {
     let mut test = Test::with(
         ShardMap { numbers: ShardSet([1, 1, 0, 0]), ..SHARDED },
         Session::default(),
-        Input::Backup { skipped: [].into(), is_everywhere: true },
+        Input::Backup { skipped: [].into() },
     );
     let barrier = |index: Option<u64>| Ok(ShardResponse::Barrier(index.map(LogIndex)));
     let pause = |test: &mut Test, last| {

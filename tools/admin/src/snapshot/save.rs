@@ -23,6 +23,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::{Builder, NamedTempFile};
+use tonic::Code;
 
 /// Save a snapshot of a running cluster, from one of its nodes
 #[derive(clap::Args, Debug)]
@@ -349,9 +350,18 @@ impl Args {
     ) -> Result<(u64, Gaps), Failure> {
         let mut gaps = Gaps::default();
         let mut attempts = 0;
+        let mut untried = self.connection.endpoints().into_iter().skip(1);
         loop {
+            let emptied = part.as_file().set_len(0).and_then(|()| part.as_file().rewind());
+            emptied.map_err(|source| Failure::File { path: part.path().to_owned(), source })?;
+
             attempts += 1;
             let error = match self.receive(&client, &gaps.all(), part).await {
+                // This node lacks memory or disk space, but another one may have it.
+                Err(Failure::Client(error)) if error.code() == Some(Code::ResourceExhausted) => {
+                    client = self.client(&[untried.next().ok_or(error)?], keyspace)?;
+                    continue;
+                }
                 Err(Failure::Client(error))
                     if keyspace != DEFAULT_KEYSPACE && attempts < ATTEMPTS_MAX =>
                 {
@@ -391,8 +401,6 @@ impl Args {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             gaps = new_gaps;
-            let emptied = part.as_file().set_len(0).and_then(|()| part.as_file().rewind());
-            emptied.map_err(|source| Failure::File { path: part.path().to_owned(), source })?;
         }
     }
 

@@ -184,7 +184,7 @@ impl<'a> RedisFrontEnd<'a> {
             RedisWork::Execute(body) => (!body.is_read(), router::Input::Execute(body), None),
             RedisWork::ReadBackup(reads) => (
                 false,
-                router::Input::Backup { skipped: [].into(), is_everywhere: true },
+                router::Input::Backup { skipped: [].into() },
                 Some(BackupReader::new(reads)),
             ),
         };

@@ -36,7 +36,7 @@ const CARRIED_WHEN_IDLE: usize = 8_192;
 const REMOVED_MIN: u64 = 256;
 const REMOVED_FOR_EACH: u64 = 2;
 /// The maximum length of a key's value if its parts have their own rows.
-const PARTED_LEN_BYTES: usize = 32;
+pub(crate) const PARTED_LEN_BYTES: usize = 32;
 
 /// The existing pages. Their numbers increase over all generations.
 #[derive(Clone, Default, Debug)]
@@ -92,6 +92,18 @@ pub(crate) enum Kind {
     Part = 3,
 }
 
+impl Kind {
+    pub(crate) fn of(number: u8) -> Result<Kind, DecodeError> {
+        match number {
+            0 => Ok(Kind::KeyGone),
+            1 => Ok(Kind::Key),
+            2 => Ok(Kind::PartGone),
+            3 => Ok(Kind::Part),
+            _ => Err(DecodeError::Invalid { field: "row" }),
+        }
+    }
+}
+
 /// A row after reading.
 pub(crate) struct Row {
     pub(crate) kind: Kind,
@@ -99,6 +111,16 @@ pub(crate) struct Row {
     pub(crate) name: Bytes,
     /// Empty for a deleted item.
     pub(crate) value: Bytes,
+}
+
+impl Row {
+    pub(crate) fn is_part(&self) -> bool {
+        matches!(self.kind, Kind::Part | Kind::PartGone)
+    }
+
+    pub(crate) fn is_gone(&self) -> bool {
+        matches!(self.kind, Kind::KeyGone | Kind::PartGone)
+    }
 }
 
 impl Pages {
@@ -131,6 +153,16 @@ impl Pages {
     /// Whether the generation before the newest may contain current rows.
     pub(crate) fn needs_older(&self) -> bool {
         self.needs_older
+    }
+
+    /// How many pages are newer than the one in this row. `None` if the row is no current page.
+    pub(crate) fn age(&self, row_table: TableId, key: &[u8]) -> Option<u64> {
+        let number = u64::from_be_bytes(key.try_into().ok()?);
+        let is_older = number < self.first;
+        let oldest = if self.needs_older { self.oldest } else { self.first };
+        let is_current = (oldest..self.next).contains(&number)
+            && row_table == table(self.generation + u64::from(is_older));
+        is_current.then(|| self.next - 1 - number)
     }
 
     /// The size of all current pages, including rows that are replaced. The older generation is
@@ -298,13 +330,7 @@ pub(crate) fn read(page: Bytes) -> Result<Vec<Row>, DecodeError> {
     let mut input = Reader::new(page);
     let mut rows = Vec::new();
     while input.remaining() > 0 {
-        let kind = match input.u8()? {
-            0 => Kind::KeyGone,
-            1 => Kind::Key,
-            2 => Kind::PartGone,
-            3 => Kind::Part,
-            _ => return Err(DecodeError::Invalid { field: "row" }),
-        };
+        let kind = Kind::of(input.u8()?)?;
         let incarnation = Incarnation(input.varint()?);
         let name = input.bytes()?;
         let is_gone = matches!(kind, Kind::KeyGone | Kind::PartGone);

@@ -139,10 +139,7 @@ impl Dataset {
     /// Commits or aborts a prepared transaction. Returns all effects, which were applied; none if
     /// there is no such transaction.
     pub fn finish(&mut self, id: TransactionId, commits: bool) -> Vec<Effect> {
-        let prepare =
-            self.state().transactions().get(&Record::Prepared(id).key()).map(|entry| entry.value);
-        let Some(Value::String(text)) = prepare else { return Vec::new() };
-        let mut prepare = Reader::new(text.to_bytes());
+        let Some(mut prepare) = self.prepared_record(id) else { return Vec::new() };
         let mut effects = vec![self.remove_record(Record::Prepared(id))];
         if commits {
             let _: Locks = prepare.read().expect(VALID);
@@ -167,6 +164,25 @@ impl Dataset {
         for id in self.prepared_transactions().collect::<Vec<_>>() {
             self.finish(id, decided.contains(&id));
         }
+    }
+
+    /// The effects of the transactions that [`Dataset::finish_all`] would commit. It collects the
+    /// decisions in the same way.
+    pub(crate) fn committed_effects(&self, decided: &mut BTreeSet<TransactionId>) -> Vec<Effect> {
+        decided.extend(self.state().prepared_transactions().decisions().keys());
+        let mut effects = Vec::new();
+        for id in self.prepared_transactions().filter(|id| decided.contains(id)) {
+            let mut prepare = self.prepared_record(id).expect("the index follows the records");
+            let _: Locks = prepare.read().expect(VALID);
+            effects.extend(decode_effects(&mut prepare).expect(VALID));
+        }
+        effects
+    }
+
+    fn prepared_record(&self, id: TransactionId) -> Option<Reader> {
+        let entry = self.state().transactions().get(&Record::Prepared(id).key())?;
+        let Value::String(text) = entry.value else { return None };
+        Some(Reader::new(text.to_bytes()))
     }
 
     /// The effects that a transaction has when it commits, if `effect` stores it as prepared.

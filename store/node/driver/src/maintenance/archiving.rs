@@ -397,7 +397,7 @@ impl Session<'_> {
             BackupStep::Rows { rows, is_first, is_last, .. } => {
                 Ok(Outcome::Rows(Part { is_first, is_last, rows }))
             }
-            BackupStep::Local { .. } | BackupStep::Done => Ok(Outcome::Done),
+            BackupStep::Done => Ok(Outcome::Done),
         }
     }
 

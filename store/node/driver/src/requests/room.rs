@@ -6,7 +6,7 @@ use crate::runtime::handle::Handle;
 use crate::runtime::shard_handle::ShardHandle;
 use quorate_control::Measurement;
 use quorate_node::declaration::{DEFAULT_GROUP, Data};
-use quorate_node::{Growth, Rooms};
+use quorate_node::{Growth, Room, Rooms};
 use quorate_redis_data::{Command, Group, ResourceLimit, ShardUsage};
 use quorate_types::{NodeId, RequestFailure};
 use std::collections::BTreeMap;
@@ -24,6 +24,23 @@ impl Handle {
     pub fn redis_usage(&self) -> Vec<ShardUsage> {
         let keyspaces = self.hosted_keyspaces().filter(|keyspace| keyspace.data() == Data::Redis);
         keyspaces.flat_map(|keyspace| keyspace.redis_usage().collect::<Vec<_>>()).collect()
+    }
+
+    /// Whether bulk work may write a few more MiB of temporary files to the data directory, without
+    /// making the node refuse writes. It measures the disk.
+    #[must_use]
+    pub fn has_spare_disk_space(&self) -> bool {
+        let disk_space = &self.inner.shared.disk_space;
+        disk_space.check();
+        let room = disk_space.free().map(|free| Room::of(free.len_bytes, free.reserve_len_bytes));
+        room.is_none_or(|room| room == Room::Ample)
+    }
+
+    /// Whether bulk work may use a few more MiB of memory. It measures the process.
+    #[must_use]
+    pub fn has_spare_memory(&self) -> bool {
+        let process = self.inner.config.memory_meter.as_ref().and_then(|meter| meter.measure());
+        process.is_none_or(|process| !process.is_full_for_requests())
     }
 
     /// Passes the size of the process and of its data to the monitor.

@@ -19,23 +19,22 @@ use std::ops::Range;
 
 /// The highest valid incarnation.
 const INCARNATIONS_MAX: u64 = 1 << 62;
-/// [`chunks`] makes chunks of about this size, but not more than [`CHUNKS_MAX`], because all rows
-/// are read for each of them.
-const CHUNK_LEN_BYTES: u64 = 128 << 20;
-const CHUNKS_MAX: u64 = 16;
 
 /// The content of the head row.
-struct Head {
+pub(crate) struct Head {
     next: Incarnation,
     databases: Vec<Incarnation>,
-    pages: Pages,
-    hash_seed: HashSeed,
+    pub(crate) pages: Pages,
+    pub(crate) hash_seed: HashSeed,
 }
 
 impl Head {
-    fn load(tables: &dyn Read) -> Result<Option<Head>, TableError> {
-        let Some(row) = tables.get(DATASET, DATASET_KEY)? else { return Ok(None) };
-        Head::read(row).map(Some).map_err(|error| corrupt("the own row", error))
+    pub(crate) fn load(tables: &dyn Read) -> Result<Option<Head>, TableError> {
+        tables.get(DATASET, DATASET_KEY)?.map(Head::decode).transpose()
+    }
+
+    pub(crate) fn decode(row: Bytes) -> Result<Head, TableError> {
+        Head::read(row).map_err(|error| corrupt("the own row", error))
     }
 
     fn read(row: Bytes) -> Result<Head, DecodeError> {
@@ -70,25 +69,10 @@ enum Owner {
     Value(usize, Position),
 }
 
-/// Selects the keys whose name hash has this remainder, modulo the number of chunks.
-#[derive(Clone, Copy)]
-pub(crate) struct KeyFilter {
-    pub(crate) number: u64,
-    pub(crate) chunks: u64,
-}
-
-impl KeyFilter {
-    pub(crate) const WHOLE: KeyFilter = KeyFilter { number: 0, chunks: 1 };
-
-    fn has(self, seed: HashSeed, key: &[u8]) -> bool {
-        self.chunks == 1 || seed.hash(key) % self.chunks == self.number
-    }
-}
-
 /// The state during loading.
-struct Loading {
+#[derive(Clone)]
+pub(crate) struct Loading {
     hash_seed: HashSeed,
-    filter: KeyFilter,
     /// Rows of other buckets are from before a split.
     buckets: Range<u16>,
     databases: Vec<Keys>,
@@ -98,13 +82,12 @@ struct Loading {
 }
 
 impl Loading {
-    fn new(Head { databases, pages, hash_seed, .. }: &Head, filter: KeyFilter) -> Loading {
+    pub(crate) fn new(Head { databases, pages, hash_seed, .. }: &Head) -> Loading {
         let owners = databases
             .iter()
             .enumerate()
             .map(|(at, incarnation)| (*incarnation, Owner::Database(at)));
         Loading {
-            filter,
             hash_seed: *hash_seed,
             buckets: pages.buckets(),
             owners: owners.collect(),
@@ -119,8 +102,7 @@ impl Loading {
     fn page(&mut self, page: Bytes) -> Result<(), DecodeError> {
         let mut rows = pages::read(page)?;
         rows.reverse();
-        let (keys, parts): (Vec<Row>, Vec<Row>) =
-            rows.into_iter().partition(|row| matches!(row.kind, Kind::Key | Kind::KeyGone));
+        let (parts, keys): (Vec<Row>, Vec<Row>) = rows.into_iter().partition(Row::is_part);
         for row in keys {
             self.key(row)?;
         }
@@ -129,18 +111,29 @@ impl Loading {
             .try_for_each(|rows| self.parts(rows))
     }
 
-    /// Loads a key, if this row is the current one.
-    fn key(&mut self, Row { kind, incarnation, name, value }: Row) -> Result<(), DecodeError> {
-        let Some(Owner::Database(at)) = self.owners.get(&incarnation).copied() else {
-            return Ok(());
-        };
-        let is_divided =
-            self.buckets != (0..BUCKETS) && at + HIDDEN_DATABASES < self.databases.len();
-        let mut has_moved = is_divided && !self.buckets.contains(&bucket(&name).into());
+    /// Loads a single row. A key comes before its parts.
+    pub(crate) fn row(&mut self, row: Row) -> Result<(), DecodeError> {
+        if row.is_part() { self.parts(&[row]) } else { self.key(row) }
+    }
+
+    /// The number of the database of a key. `None` if that was flushed, or the key has moved to
+    /// another shard.
+    pub(crate) fn database_of(&self, key: &Row) -> Option<usize> {
+        let Owner::Database(at) = *self.owners.get(&key.incarnation)? else { return None };
+        let is_divided = self.buckets != (0..BUCKETS) && !self.is_hidden(at);
+        let mut has_moved = is_divided && !self.buckets.contains(&bucket(&key.name).into());
         bug!(RANGE_NOT_LOADED, has_moved = false);
-        if has_moved || !self.filter.has(self.hash_seed, &name) {
-            return Ok(());
-        }
+        (!has_moved).then_some(at)
+    }
+
+    pub(crate) fn is_hidden(&self, database: usize) -> bool {
+        database + HIDDEN_DATABASES >= self.databases.len()
+    }
+
+    /// Loads a key, if this row is the current one.
+    fn key(&mut self, row: Row) -> Result<(), DecodeError> {
+        let Some(at) = self.database_of(&row) else { return Ok(()) };
+        let Row { kind, incarnation, name, value } = row;
         let Err(absent) = self.databases[at].find(&name) else { return Ok(()) };
         if self.gone.contains(&(incarnation, name.clone())) {
             return Ok(());
@@ -186,7 +179,7 @@ impl Loading {
     }
 
     /// Everything was read.
-    fn end(mut self, head: &Head) -> Result<Vec<Keys>, TableError> {
+    pub(crate) fn end(mut self, head: &Head) -> Result<Stored, TableError> {
         let generation = head.pages.generation();
         let are_old = head.pages.needs_older();
         for (incarnation, owner) in &self.owners {
@@ -208,18 +201,18 @@ impl Loading {
             }
         }
         self.databases.iter_mut().for_each(|keys| keys.settle(generation, are_old));
-        Ok(self.databases)
+        Ok(Stored {
+            keys: self.databases,
+            incarnations: Incarnations::since(head.next),
+            pages: head.pages.clone(),
+            hash_seed: head.hash_seed,
+        })
     }
 }
 
 /// The size of the pages that [`load`] reads.
 pub(crate) fn stored_len_bytes(tables: &dyn Read) -> Result<u64, TableError> {
     Ok(Head::load(tables)?.map_or(0, |head| head.pages.len_bytes()))
-}
-
-/// How many chunks the state should be loaded in.
-pub(crate) fn chunks(tables: &dyn Read) -> Result<u64, TableError> {
-    Ok(stored_len_bytes(tables)?.div_ceil(CHUNK_LEN_BYTES).clamp(1, CHUNKS_MAX))
 }
 
 /// The content of the tables. The default is that of empty tables.
@@ -233,16 +226,12 @@ pub(crate) struct Stored {
 }
 
 /// Without a `hash_seed`, the data gets that of the replica which wrote the rows.
-pub(crate) fn load(
-    tables: &dyn Read,
-    filter: KeyFilter,
-    hash_seed: Option<HashSeed>,
-) -> Result<Stored, TableError> {
+pub(crate) fn load(tables: &dyn Read, hash_seed: Option<HashSeed>) -> Result<Stored, TableError> {
     let Some(mut head) = Head::load(tables)? else {
         return Ok(Stored { hash_seed: hash_seed.unwrap_or_default(), ..Stored::default() });
     };
     head.hash_seed = hash_seed.unwrap_or(head.hash_seed);
-    let mut loading = Loading::new(&head, filter);
+    let mut loading = Loading::new(&head);
     if loading.owners.len() < head.databases.len() {
         return Err(corrupt("the databases", "two have one incarnation"));
     }
@@ -254,11 +243,5 @@ pub(crate) fn load(
             .page(page)
             .map_err(|error| corrupt("a page", format_args!("number {number}: {error}")))?;
     }
-    let keys = loading.end(&head)?;
-    Ok(Stored {
-        keys,
-        incarnations: Incarnations::since(head.next),
-        pages: head.pages,
-        hash_seed: head.hash_seed,
-    })
+    loading.end(&head)
 }

@@ -48,7 +48,7 @@
 mod load;
 mod sweep;
 
-pub(crate) use load::{KeyFilter, Stored, chunks, load, stored_len_bytes};
+pub(crate) use load::{Head, Loading, Stored, load, stored_len_bytes};
 pub(crate) use sweep::sweep;
 
 use crate::collections::hash_seed::HashSeed;
@@ -63,7 +63,7 @@ use quorate_types::codec::{Codec, Write};
 use quorate_types::coverage_point::CoveragePoint;
 
 /// The format, the incarnations of the databases, and the existing pages.
-const DATASET: TableId = TableId(20);
+pub(crate) const DATASET: TableId = TableId(20);
 /// The tables of the Redis data.
 pub const TABLES: [TableId; 3] = [DATASET, pages::TABLES[0], pages::TABLES[1]];
 
@@ -71,10 +71,10 @@ pub const TABLES: [TableId; 3] = [DATASET, pages::TABLES[0], pages::TABLES[1]];
 pub const COVERAGE_POINTS: &[CoveragePoint] = &[pages::GENERATION_COMPLETE];
 
 const FORMAT: u8 = 3;
-const DATASET_KEY: &[u8] = b"board";
+pub(crate) const DATASET_KEY: &[u8] = b"board";
 
 /// An error for invalid data.
-fn corrupt(what: &str, detail: impl std::fmt::Display) -> TableError {
+pub(crate) fn corrupt(what: &str, detail: impl std::fmt::Display) -> TableError {
     TableError::Corrupt { detail: format!("{what} of the Redis data: {detail}").into() }
 }
 
@@ -101,8 +101,8 @@ pub(crate) fn stage(
     }
 
     // A generation begins after many deletes, and visits all keys. So it also defragments the
-    // memory.
-    let defragments = pages.needs_older();
+    // memory. After a split, that would only allocate all values again on other threads.
+    let defragments = pages.needs_older() && !pages.are_shared();
     let mut writer = Writer::new(pages, batch);
     for database in databases.iter_mut() {
         let incarnation = database.keys().incarnation();

@@ -11,7 +11,7 @@
 mod inline;
 mod routed;
 
-use crate::requests::keyspace::{Freshness, Keyspace, RequestOptions};
+use crate::requests::keyspace::{Keyspace, RequestOptions};
 use crate::runtime::inbox::Event;
 use crate::runtime::shard_handle::ShardHandle;
 use crate::runtime::waiters::Completion;
@@ -321,23 +321,7 @@ impl Keyspace {
     #[must_use]
     pub fn backup_without(&self, skipped: BTreeSet<usize>) -> Backup<'_> {
         let routed = Routed::new(self, Session::default(), Quorum::default(), None);
-        let is_everywhere =
-            self.node.peer_directory.known(|known| known.list().placement(self.id()).is_none());
-        Backup { keyspace: self, routed, next: router::Input::Backup { skipped, is_everywhere } }
-    }
-
-    /// The rows of this node, for [`BackupStep::Local`]. Rows are written about once a second, and
-    /// this waits for them.
-    ///
-    /// # Errors
-    /// [`RequestFailure`]. Nothing was changed.
-    pub async fn local_rows(&self, upto: LogIndex) -> Result<Arc<dyn Snapshot>, RequestFailure> {
-        let _ = self.view(Freshness::Session(upto), RequestOptions::default()).await?;
-        let rows = self.first_shard().group.stored().rows;
-
-        // The cluster may have grown meanwhile, and moved the keyspace to other nodes.
-        let is_deleted = self.has_leader() && matches!(quorate_node::is_deleted(&*rows), Ok(true));
-        if is_deleted { Err(RequestFailure::NotApplied) } else { Ok(rows) }
+        Backup { keyspace: self, routed, next: router::Input::Backup { skipped } }
     }
 
     /// The rows of this node's replica of a shard with a leader, if it has one. It asks no other
