@@ -151,7 +151,14 @@ impl ClusterMetadata {
     ) -> Result<ClusterMetadata, MemberRefusal> {
         // The keyspaces of a restored cluster are open already.
         let hash_secret = if self.catalog.version > 0 { self.hash_secret } else { hash_secret };
-        let mut list = ClusterMetadata { catalog: self.catalog.clone(), hash_secret, ..members };
+        let mut list = ClusterMetadata {
+            catalog: self.catalog.clone(),
+            hash_secret,
+            // Only the members that a restore has chosen have the data of these shards.
+            groups: self.groups.clone(),
+            replicas: self.replicas.clone(),
+            ..members
+        };
         list.catalog.change(keyspaces)?;
         list.catalog.confirmed =
             list.present.keys().map(|id| (*id, list.catalog.version)).collect();
@@ -168,6 +175,35 @@ impl ClusterMetadata {
     pub fn of_backup(keyspaces: &crate::CatalogChange) -> Result<ClusterMetadata, MemberRefusal> {
         let mut list = ClusterMetadata::default();
         list.catalog.change(keyspaces).map(|()| list)
+    }
+
+    /// Places the shards of a backup that not all `members` hold. The result depends only on the
+    /// catalog and on these ids, so each member calculates it alone. The bootstrap keeps it.
+    ///
+    /// # Panics
+    /// If the list has members already.
+    pub fn place_restored(&mut self, members: &[NodeId]) {
+        assert!(self.present.is_empty(), "a restored cluster has not started yet");
+        // Only a member with a name gets shards.
+        let members = members.iter().map(|id| Member::new(*id, "restored", ""));
+        let mut list =
+            ClusterMetadata { catalog: self.catalog.clone(), ..ClusterMetadata::of(members, 0) };
+        list.choose_voters(&BTreeSet::new());
+        list.start_keyspaces(self.catalog.keyspaces.keys().copied(), NodeId::default(), &[]);
+
+        list.groups.retain(|_, initial| initial.placement.is_some());
+        list.replicas.retain(|_, placement| placement.replication_factor.is_some());
+        self.groups = list.groups;
+        self.replicas = list.replicas;
+    }
+
+    /// The members that should hold a shard, with a leader or without one. `None` if all do.
+    #[must_use]
+    pub fn placed_on(&self, shard: GroupId) -> Option<&BTreeSet<NodeId>> {
+        let without_leader =
+            self.replicas.get(&shard).filter(|placement| placement.replication_factor.is_some());
+        let with_leader = self.placement(shard).map(|placement| &placement.nodes);
+        with_leader.or(without_leader.map(|placement| &placement.target))
     }
 
     fn complete_split(&mut self, child: GroupId) {
@@ -313,6 +349,42 @@ mod tests {
         };
         assert_eq!(change(&mut list, &again), Ok(vec![1, 2, 3]));
         assert_eq!(list.bootstrap_id, 7);
+    }
+
+    #[test]
+    fn the_bootstrap_keeps_the_placement_of_a_restore() {
+        let ids = [4, 2, 5, 1, 3].map(NodeId);
+        for has_leader in [true, false] {
+            let empty = ClusterMetadata::default();
+            let MemberCommand::Keyspaces(first) = declare(&empty, 256, 8, has_leader, Some(3))
+            else {
+                unreachable!("it changes the catalog")
+            };
+            let mut list = ClusterMetadata::of_backup(&first).expect("it is the first change");
+            list.place_restored(&ids);
+            let places = |list: &ClusterMetadata| -> Vec<_> {
+                (256..512).filter_map(|shard| list.placed_on(GroupId(shard)).cloned()).collect()
+            };
+            let restored = places(&list);
+            assert!(restored.len() == 8 && restored.iter().all(|nodes| nodes.len() == 3));
+
+            // With these weights, a new cluster would get another placement.
+            let heavy = |id: NodeId| Member { weight: id.0.pow(3) as u16, ..member(id.0) };
+            let bootstrap = MemberCommand::Bootstrap {
+                members: ids.map(heavy).into(),
+                bootstrap_id: 7,
+                hash_secret: 9,
+                keyspaces: Box::new(crate::CatalogChange { version: 1, ..Default::default() }),
+            };
+            let list = list.apply(&bootstrap).expect("allowed");
+            let holders = |shard| match list.groups.get(&shard) {
+                Some(initial) => Some(initial.voters.iter().copied().collect()),
+                None => Some(list.replicas.get(&shard)?.replicas.current.keys().copied().collect()),
+            };
+            let first: Vec<std::collections::BTreeSet<NodeId>> =
+                (256..512).map(GroupId).filter_map(holders).collect();
+            assert_eq!(first, restored);
+        }
     }
 
     #[test]
