@@ -3,6 +3,7 @@
 pub(crate) mod backups;
 pub(crate) mod imports;
 pub(crate) mod jobs;
+pub(crate) mod large_restores;
 pub(crate) mod loads;
 pub(crate) mod redis_files;
 pub(crate) mod releases;

@@ -64,7 +64,7 @@ mod write;
 
 pub use codec::EMPTY_UPDATE;
 pub use data::{DecodedUpdate, Evaluated, MergedData};
-pub use rows::{Chunk, TABLES, rows_since};
+pub use rows::{Chunk, TABLES, divide_chunk, rows_since};
 pub use sorted::SortedRegisters;
 pub use supported::{Terms, refusal};
 pub use update_builder::Update;

@@ -20,6 +20,7 @@ use crate::value::Value;
 use quorate_table::{Batch, Direction, Read, TableError, TableId};
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, StateHash, VersionVector};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 pub const STATE: TableId = TableId(28);
@@ -156,6 +157,28 @@ pub fn rows_since(
         deltas.iter().filter(is_new).for_each(|delta| chunk.put(delta));
     }
     Ok(Chunk { rows: chunk.finish(), next: None })
+}
+
+/// Divides the rows of a [`Chunk`] among `count` slices. `slice_of` gets the name of a key. Returns
+/// the rows of each slice that has any, in their order.
+///
+/// # Errors
+/// [`TableError`] if the rows are damaged.
+pub fn divide_chunk(
+    rows: &Bytes,
+    count: u16,
+    slice_of: &dyn Fn(&[u8]) -> u16,
+) -> Result<Vec<(u16, Bytes)>, TableError> {
+    let mut slices = BTreeMap::new();
+    for delta in codec::decode(rows, Stamp::NEVER, u16::MAX).map_err(corrupt)? {
+        // The tombstone of a database concerns all slices.
+        let receivers =
+            delta.key().map(|key| slice_of(&key.name)).map_or(0..count, |at| at..at + 1);
+        for slice in receivers {
+            slices.entry(slice).or_insert_with(|| Encoder::new(Stamp::NEVER)).put(&delta);
+        }
+    }
+    Ok(slices.into_iter().map(|(slice, mut rows)| (slice, rows.finish())).collect())
 }
 
 /// `key` is a reusable buffer.

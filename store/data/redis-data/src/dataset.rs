@@ -85,7 +85,7 @@ impl Dataset {
         Dataset::of(ReplicatedState::default())
     }
 
-    fn of(state: ReplicatedState) -> Dataset {
+    pub(crate) fn of(state: ReplicatedState) -> Dataset {
         Dataset {
             state,
             write_limits: WriteLimits::default(),
@@ -147,6 +147,24 @@ impl Dataset {
     /// disk. Returns whether another call would continue with that, even if nothing changes.
     pub fn stage(&mut self, batch: &mut Batch, spare_bytes: u64) -> bool {
         self.state.stage(batch, spare_bytes)
+    }
+
+    /// An empty dataset that writes more rows than it has memory for: see
+    /// [`Dataset::release_keys`].
+    #[must_use]
+    pub fn for_new_tables(databases: u16, hash_seed: HashSeed) -> Dataset {
+        let mut dataset = Dataset::with_seed(databases, hash_seed);
+        dataset.state.keep_all_pages();
+        dataset
+    }
+
+    /// Drops all keys from memory, except functions and scripts. Those that were
+    /// [staged](Dataset::stage) stay in the tables. No later effect may name one of them.
+    ///
+    /// # Panics
+    /// Unless the dataset is from [`Dataset::for_new_tables`].
+    pub fn release_keys(&mut self) {
+        self.state.release_keys();
     }
 
     /// Whether [`Dataset::stage`] may include the effects since `committed`, although they can

@@ -61,6 +61,7 @@ mod request;
 mod rights;
 mod scope;
 mod shards;
+mod slices;
 mod sorted_rows;
 mod spec;
 mod table;
@@ -82,7 +83,7 @@ pub use databases::entry::{UnixMs, Version};
 pub use databases::keys::{CURSOR_BUCKET_SHIFT, is_service_key};
 pub use databases::locks::TransactionId;
 pub use databases::pages::TABLES as PAGE_TABLES;
-pub use databases::rows::{COVERAGE_POINTS, TABLES};
+pub use databases::rows::{COVERAGE_POINTS, PageSink, TABLES};
 pub use databases::slot::{SLOTS, bucket, has_tag, slot, slots_of};
 pub use databases::undo::Savepoint;
 pub use databases::usage::Lookups;
@@ -114,6 +115,7 @@ pub use shards::shard_request::{
     ShardRequest, ShardResponse, Step, Vote,
 };
 pub use shards::transfer_steps::{ExportLost, LocalExport, as_commands};
+pub use slices::{SlicesHash, divide_rows, load_slice};
 pub use sorted_rows::SortedRows;
 pub use spec::{Group, Spec};
 pub use table::{commands, find};

@@ -3,14 +3,16 @@
 //! **Invariant:** each key of the files is in the result, or is counted as left out.
 
 use crate::mirror::Mirror;
+use crate::sort::Sorter;
 use crate::value_file::{ValueFile, ValueFileError};
 use quorate_redis_data::rdb::{Commands, Item, Key, Kind};
-use quorate_redis_data::{DATABASES_DEFAULT, UnixMs, key_digest};
+use quorate_redis_data::{DATABASES_DEFAULT, UnixMs};
 use quorate_types::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The keys in memory are written when they have this size.
-const PART_LEN_BYTES: u64 = 32 << 20;
+const PART_LEN_BYTES: u64 = 8 << 20;
+const OCCURS_TWICE: &str = "occurs twice: name one file of each primary, all from the same backup";
 /// How many bytes of a key a message shows.
 const KEY_SHOWN_BYTES: usize = 100;
 
@@ -20,8 +22,8 @@ pub struct DumpReader {
     commands: Commands,
     /// The key that the next items belong to, and whether it is read.
     key: Option<(Key, bool)>,
-    /// The hashes of all keys so far.
-    seen: BTreeSet<u128>,
+    /// All keys so far, each after the number of its database. Sorting finds duplicates.
+    names: Sorter,
     now: UnixMs,
     cutoff: UnixMs,
     only_database: Option<u16>,
@@ -40,8 +42,12 @@ pub enum InvalidData {
 }
 
 fn invalid(key: &Key, problem: &str) -> InvalidData {
-    let shown = key.name[..key.name.len().min(KEY_SHOWN_BYTES)].escape_ascii().to_string();
-    InvalidData::Key { database: key.database, key: shown, problem: problem.to_owned() }
+    invalid_name(key.database, &key.name, problem)
+}
+
+fn invalid_name(database: u64, name: &[u8], problem: &str) -> InvalidData {
+    let shown = name[..name.len().min(KEY_SHOWN_BYTES)].escape_ascii().to_string();
+    InvalidData::Key { database, key: shown, problem: problem.to_owned() }
 }
 
 /// All methods fail with [`InvalidData`]. Do not continue then.
@@ -57,17 +63,12 @@ impl DumpReader {
             part: Mirror::default(),
             commands: Commands::default(),
             key: None,
-            seen: BTreeSet::new(),
+            names: Sorter::new(std::env::temp_dir()),
             now,
             cutoff,
             only_database,
             kinds: BTreeMap::new(),
         })
-    }
-
-    #[must_use]
-    pub fn has(&self, database: u64, key: &[u8]) -> bool {
-        self.seen.contains(&key_digest(key, database))
     }
 
     /// Adds the next item of a file.
@@ -98,12 +99,12 @@ impl DumpReader {
                 key,
                 "has no place: Quorate has the databases 0 to 15. Move such keys first",
             ));
-        } else if !self.seen.insert(key_digest(&key.name, key.database)) {
-            return Err(invalid(
-                key,
-                "occurs twice: name one file of each primary, all from the same backup",
-            ));
+        } else if self.part.dataset.get(key.database as u16, &key.name).is_some() {
+            return Err(invalid(key, OCCURS_TWICE));
         }
+        let name = [&[key.database as u8], &key.name[..]].concat();
+        self.names.push(name, Vec::new()).map_err(ValueFileError::Io)?;
+
         *self.kinds.entry(key.kind).or_default() += 1;
         self.file.unwanted += u64::from(!key.kind.is_supported());
         Ok(key.kind.is_supported())
@@ -142,9 +143,19 @@ impl DumpReader {
         Ok(self.file.add(std::mem::take(&mut self.part).dataset, self.cutoff, &|_, _| true)?)
     }
 
+    /// Also fails if two parts have the same key.
     pub fn finish(mut self) -> Result<ValueFile, InvalidData> {
         self.end_key()?;
         self.end_part()?;
+
+        let mut previous = Vec::new();
+        for pair in self.names.finish().map_err(ValueFileError::Io)? {
+            let (name, _) = pair.map_err(ValueFileError::Io)?;
+            if name == previous {
+                return Err(invalid_name(name[0].into(), &name[1..], OCCURS_TWICE));
+            }
+            previous = name;
+        }
         Ok(self.file)
     }
 }

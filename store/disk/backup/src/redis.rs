@@ -3,11 +3,8 @@
 //! It gets the data in pieces, such as those of a [`SortedShard`](crate::SortedShard).
 
 use crate::export::ExportError;
-use crate::hash_seed::random_hash_seed;
-use quorate_crdt::MergedData;
 use quorate_redis_data::rdb::{Flavor, Writer};
-use quorate_redis_data::{DATABASES_DEFAULT, Dataset, UnixMs};
-use quorate_table::TableError;
+use quorate_redis_data::{Dataset, UnixMs};
 use quorate_types::Bytes;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -82,32 +79,5 @@ impl<W: Write> DumpWriter<W> {
         let (mut out, _) = self.writer.finish()?;
         out.flush()?;
         Ok(out)
-    }
-}
-
-/// Collects the rows of one shard after the other. A first chunk replaces all earlier ones.
-#[derive(Default)]
-pub struct ShardRows {
-    merged: Option<Box<MergedData>>,
-}
-
-impl ShardRows {
-    /// Adds a chunk of a shard without a leader. Returns its data so far, which can lack the keys
-    /// that have expired at `now`: while a replica is away, these may not fit into memory.
-    ///
-    /// # Errors
-    /// [`TableError`] if the chunk is invalid.
-    pub fn merge(
-        &mut self,
-        chunk: &Bytes,
-        is_first: bool,
-        now: UnixMs,
-    ) -> Result<&Dataset, TableError> {
-        self.merged.take_if(|_| is_first);
-        let data = self.merged.get_or_insert_with(|| {
-            Box::new(MergedData::with_seed(DATABASES_DEFAULT, "causal", random_hash_seed()))
-        });
-        data.restore_rows(chunk, now.0)?;
-        Ok(data.dataset())
     }
 }

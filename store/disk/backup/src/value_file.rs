@@ -10,17 +10,16 @@
 //! equals the source.
 
 use crate::hash_seed::random_hash_seed;
+use crate::temporary_file::TemporaryFile;
 use quorate_redis_data::transfer::{Counts, Obstacle, Pass, Target, TransferResponse, Values};
 use quorate_redis_data::{
-    Change, DATABASES_DEFAULT, Dataset, Effect, LocalExport, RequestLimit, UnixMs,
+    Change, DATABASES_DEFAULT, Dataset, Effect, LocalExport, RequestLimit, SlicesHash, UnixMs,
 };
 use quorate_types::Bytes;
 use quorate_types::codec::{Codec, decode_whole};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 
 /// At this time, no key has expired.
 pub(crate) const BEFORE_ALL: UnixMs = UnixMs(i64::MIN);
@@ -31,10 +30,11 @@ const STRICT_TARGETS: [Target; 2] = [
 ];
 
 pub struct ValueFile {
-    file: File,
-    len_bytes: u64,
+    file: TemporaryFile,
     parts: Vec<Part>,
     pub counts: Counts,
+    /// Equal sources have equal hashes.
+    pub hash: SlicesHash,
     /// About how much memory each database needs.
     pub memory_bytes: [u64; DATABASES_DEFAULT as usize],
     /// The keys that were left out, because they have expired or are not wanted.
@@ -83,8 +83,8 @@ pub(crate) fn load(dataset: &mut Dataset, values: &Values) -> Result<(), ValueFi
 impl ValueFile {
     pub fn new() -> Result<ValueFile, ValueFileError> {
         Ok(ValueFile {
-            file: tempfile::tempfile()?,
-            len_bytes: 0,
+            file: TemporaryFile::new()?,
+            hash: SlicesHash::default(),
             parts: Vec::new(),
             counts: empty_dataset().counts(),
             memory_bytes: Default::default(),
@@ -106,6 +106,7 @@ impl ValueFile {
         self.libraries.extend(part.library_codes());
         self.prune(&mut part, cutoff, is_wanted);
         self.survey(&part);
+        self.hash.add(&part);
         let mut export = LocalExport::begin(&mut part);
         let values = self.write(&mut export, &mut part, Pass::Copy)?;
         let checks = self.write(&mut export, &mut part, Pass::Compare)?;
@@ -164,26 +165,20 @@ impl ValueFile {
     }
 
     fn write(
-        &mut self,
+        &self,
         export: &mut LocalExport,
         part: &mut Dataset,
         pass: Pass,
     ) -> io::Result<Vec<Range<u64>>> {
         let mut pages = Vec::new();
         while let Some(values) = export.read(part, pass).expect("the part does not change") {
-            let encoded = values.encoded();
-            self.file.write_all(&encoded)?;
-            let start = self.len_bytes;
-            self.len_bytes += encoded.len() as u64;
-            pages.push(start..self.len_bytes);
+            pages.push(self.file.append(&values.encoded())?);
         }
         Ok(pages)
     }
 
     fn read(&self, page: &Range<u64>) -> Result<Values, ValueFileError> {
-        let mut encoded = vec![0; (page.end - page.start) as usize];
-        self.file.read_exact_at(&mut encoded, page.start)?;
-        Ok(decode_whole(encoded.into()).map_err(io::Error::other)?)
+        Ok(decode_whole(self.file.read(page)?).map_err(io::Error::other)?)
     }
 
     /// The pages with effects. A large value has several ones, which must be loaded in order.
@@ -196,6 +191,17 @@ impl ValueFile {
         self.parts.iter().flat_map(|part| &part.checks).map(|page| self.read(page))
     }
 
+    /// For each part, its pages with effects, and then those with checks.
+    pub fn parts(
+        &self,
+    ) -> impl Iterator<Item = impl Iterator<Item = Result<Values, ValueFileError>>> {
+        self.parts.iter().map(|part| self.pages_of(part))
+    }
+
+    fn pages_of(&self, part: &Part) -> impl Iterator<Item = Result<Values, ValueFileError>> {
+        part.values.iter().chain(&part.checks).map(|page| self.read(page))
+    }
+
     /// Loads each part as a shard does, and compares it.
     pub fn datasets(&self) -> impl Iterator<Item = Result<Dataset, ValueFileError>> {
         self.parts.iter().map(|part| self.load_part(part))
@@ -203,8 +209,8 @@ impl ValueFile {
 
     fn load_part(&self, part: &Part) -> Result<Dataset, ValueFileError> {
         let mut dataset = empty_dataset();
-        for page in part.values.iter().chain(&part.checks) {
-            load(&mut dataset, &self.read(page)?)?;
+        for page in self.pages_of(part) {
+            load(&mut dataset, &page?)?;
         }
         if dataset.counts() != part.counts {
             return Err(ValueFileError::Refused(

@@ -224,6 +224,20 @@ fn an_old_file_is_read_but_not_twice() {
 }
 
 #[test]
+fn a_key_is_not_read_twice_after_it_has_left_the_memory() {
+    let mut source = Mirror::default();
+    source.execute(0, vec!["SET".into(), "large".into(), vec![7; 9 << 20].into()], NOW).unwrap();
+    let mut dump = DumpWriter::new(Vec::new(), NOW).unwrap();
+    dump.add(&source.dataset, 0).unwrap();
+    let dump = dump.finish().unwrap();
+
+    let mut reader = DumpReader::new(NOW, NOW, None).unwrap();
+    read_dump(&dump, &mut reader).and_then(|()| read_dump(&dump, &mut reader)).unwrap();
+    let refusal = reader.finish().err().unwrap().to_string();
+    assert!(refusal.contains("\"large\" in database 0 occurs twice"), "{refusal}");
+}
+
+#[test]
 fn a_key_in_a_mirror_outlives_its_deadline_until_its_renewal_arrives() {
     let mut mirror = Mirror::default();
     for line in ["SET a 1 PXAT 5", "INCR a", "PEXPIREAT a 1700000000009", "SETEX b 7 x"] {

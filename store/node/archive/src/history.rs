@@ -121,6 +121,13 @@ impl Span {
         let from_ms = self.snapshots.first()?.at_ms;
         (from_ms <= self.until_ms).then_some(Window { from_ms, until_ms: self.until_ms })
     }
+
+    /// The size of one of its snapshots, and of the log up to the next one.
+    pub fn len_bytes_from(&self, base: &Snapshot) -> u64 {
+        let next = self.snapshots.iter().find(|next| next.number > base.number);
+        let end = next.map_or(self.logged_bytes, |next| next.logged_bytes);
+        base.len_bytes + end.saturating_sub(base.logged_bytes)
+    }
 }
 
 impl History {

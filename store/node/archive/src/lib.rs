@@ -30,9 +30,12 @@ mod history;
 mod interface;
 mod key_log;
 mod manifest;
+mod merged_shards;
 mod reader;
+mod redis_shard;
 mod replay;
 mod segment;
+mod slices;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -48,6 +51,8 @@ pub use interface::{
 pub use key_log::KeyChange;
 pub use manifest::{ArchivedKeyspace, Manifest};
 pub use reader::Reader;
+pub use redis_shard::RedisShard;
 pub use replay::Restored;
 pub use segment::Part;
-pub use source::{ObjectError, ReadError, Source};
+pub use slices::SliceSink;
+pub use source::{MemoryLimits, ObjectError, ReadError, Source};

@@ -5,8 +5,9 @@ use crate::cut;
 use crate::history::{History, Snapshot, Span};
 use crate::key_log::{self, KeyChange, RedisLog};
 use crate::manifest::Manifest;
+use crate::merged_shards;
 use crate::replay::{Replay, Restored};
-use crate::segment::Part;
+use crate::slices::SliceSink;
 use crate::source::{ObjectError, Objects, ReadError, Source};
 use quorate_kv::Kv;
 use quorate_node::Split;
@@ -50,17 +51,15 @@ impl<'a> Reader<'a> {
     pub fn len_bytes(&self, at_ms: i64) -> u64 {
         let of_shard = |objects: &Objects<'_>| {
             let span = objects.history.span_at(at_ms)?;
-            let base = span.snapshots.iter().rposition(|snapshot| snapshot.at_ms <= at_ms)?;
-            let end =
-                span.snapshots.get(base + 1).map_or(span.logged_bytes, |next| next.logged_bytes);
-            Some(span.snapshots[base].len_bytes + end - span.snapshots[base].logged_bytes)
+            let base = span.snapshots.iter().rfind(|snapshot| snapshot.at_ms <= at_ms)?;
+            Some(span.len_bytes_from(base))
         };
         self.shards.values().filter_map(of_shard).sum()
     }
 
     /// The shards of a keyspace with a leader at a moment, with their numbers and last entries. The
-    /// last shard comes first, as [`quorate_redis_data::Dataset::finish_all`] needs them. Each one
-    /// is read when it is taken.
+    /// last shard comes first, as [`RedisShard::finish_all`](crate::RedisShard::finish_all) needs
+    /// them. Each one is fetched when it is taken.
     pub fn shards_at(
         &self,
         at_ms: i64,
@@ -94,10 +93,11 @@ impl<'a> Reader<'a> {
     fn load_snapshot(
         &self,
         objects: Objects<'a>,
+        span: &Span,
         snapshot: &'a Snapshot,
     ) -> Result<Replay<'a>, ReadError> {
         if snapshot.parts > 0 {
-            return Replay::load(objects, snapshot, self.keyspace.data);
+            return Replay::load(objects, span, snapshot, self.keyspace.data);
         }
         Ok(self.first_state(objects.history.group.number())?.continued(objects, snapshot))
     }
@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
             Some(revision),
             &mut |_, _| {},
         )? {
-            Restored::Keys(kv) if kv.revision() == revision => Ok(kv),
+            Restored::Keys(kv) if kv.revision() == revision => Ok(*kv),
             _ => Err(ReadError::NotCovered),
         }
     }
@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
         let mut last_error = None;
         for snapshot in span.snapshots.iter().rev().filter(|snapshot| fits(snapshot)) {
             last_error.iter().for_each(|error| objects.source.on_fallback(error));
-            match self.load_snapshot(objects, snapshot) {
+            match self.load_snapshot(objects, span, snapshot) {
                 Err(ReadError::TooEarly) if last_error.is_some() => {}
                 Err(error) if error.is_damage() => last_error = Some(error),
                 loaded => return loaded,
@@ -138,13 +138,11 @@ impl<'a> Reader<'a> {
         Err(last_error.unwrap_or(ReadError::NotCovered))
     }
 
-    /// The snapshot of this moment, of a keyspace without a leader.
-    pub fn parts_at(
-        &self,
-        at_ms: i64,
-    ) -> Result<impl Iterator<Item = Result<Part, ReadError>>, ReadError> {
+    /// Passes the snapshot of this moment to `sink`, for a keyspace without a leader. It includes
+    /// the keys that have expired.
+    pub fn read_without_leader(&self, at_ms: i64, sink: SliceSink<'_>) -> Result<(), ReadError> {
         let span = self.shards[&0].history.span_at(at_ms).ok_or(ReadError::NotCovered)?;
-        Ok(self.shards[&0].parts(&span.snapshots[0]))
+        merged_shards::read(self.shards[&0], &span.snapshots[0], sink)
     }
 
     /// The last moment before a damaged object, and the first one after it that does not need it.
@@ -205,7 +203,7 @@ impl<'a> Reader<'a> {
                 let Some(base) = base.or(span.snapshots.first()) else { continue };
 
                 if self.keyspace.data == Data::Keys {
-                    Replay::load(*objects, base, Data::Keys)?.run(
+                    Replay::load(*objects, span, base, Data::Keys)?.run(
                         span,
                         span.last.index,
                         None,
@@ -246,14 +244,14 @@ impl<'a> Reader<'a> {
                 if !self.manifest.can_load(objects.history, snapshot) {
                     continue;
                 }
-                let replayed = self.load_snapshot(objects, snapshot).and_then(|replay| {
-                    if reached.is_some_and(|hash| hash != replay.data.state_hash()) {
-                        return Err(objects.part_error(snapshot, 0, ObjectError::WrongHash));
+                let hash = self.load_snapshot(objects, span, snapshot).and_then(|mut replay| {
+                    if let Some(hash) = reached {
+                        let wrong = objects.part_error(snapshot, 0, ObjectError::WrongHash);
+                        replay.data.expect(hash, wrong)?;
                     }
-                    replay.run(span, upto, None, &mut |_, _| {})
+                    replay.run(span, upto, None, &mut |_, _| {})?.into_state_hash()
                 });
-                reached =
-                    replayed.map(|data| data.state_hash()).map_err(|error| errors.push(error)).ok();
+                reached = hash.map_err(|error| errors.push(error)).ok();
                 if errors.last().is_some_and(|error| !error.is_damage()) {
                     return errors;
                 }

@@ -4,12 +4,12 @@
 //! way.
 
 use crate::history::{Snapshot, Span};
+use crate::redis_shard::RedisShard;
 use crate::source::{ObjectError, Objects, ReadError};
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_kv::{Envelope, Event, Kv};
-use quorate_node::declaration::{DATABASES_MAX, Data};
-use quorate_node::{EntrySequence, RedisEntry, Split, last_entry, wall_clock_ahead_ms};
-use quorate_redis_data::Dataset;
+use quorate_node::declaration::Data;
+use quorate_node::{EntrySequence, RedisEntry, Split, last_entry};
 use quorate_table::{SnapshotError, SnapshotWriter, TableError};
 use quorate_types::{LogIndex, Revision, StateHash};
 use std::collections::BTreeMap;
@@ -21,20 +21,26 @@ const COMPACTED_ROWS: usize = 10_000;
 
 /// The data of a shard at a log index.
 pub enum Restored {
-    Keys(Kv),
-    /// The wall clock was `ahead_ms` ahead of the time that its keys expire by.
-    Redis {
-        dataset: Dataset,
-        ahead_ms: i64,
-    },
+    Keys(Box<Kv>),
+    Redis(Box<RedisShard>),
 }
 
 impl Restored {
-    #[must_use]
-    pub fn state_hash(&self) -> StateHash {
+    /// Completes all comparisons, and returns the state hash.
+    pub(crate) fn into_state_hash(self) -> Result<StateHash, ReadError> {
         match self {
-            Restored::Keys(kv) => kv.state_hash(),
-            Restored::Redis { dataset, .. } => dataset.state_hash(),
+            Restored::Keys(kv) => Ok(kv.state_hash()),
+            Restored::Redis(shard) => shard.read(&mut |_| Ok(())),
+        }
+    }
+
+    /// Fails with `error` unless the present state has this hash. Redis data fails only when it is
+    /// read.
+    pub(crate) fn expect(&mut self, hash: StateHash, error: ReadError) -> Result<(), ReadError> {
+        match self {
+            Restored::Keys(kv) if kv.state_hash() == hash => Ok(()),
+            Restored::Keys(_) => Err(error),
+            Restored::Redis(shard) => shard.expect(hash, error),
         }
     }
 }
@@ -43,8 +49,8 @@ pub(crate) struct Replay<'a> {
     pub data: Restored,
     objects: Objects<'a>,
     snapshot: &'a Snapshot,
-    /// The upper half, if the last applied entry is a split.
-    half: Option<Dataset>,
+    /// Whether the last applied entry is a split.
+    has_split: bool,
     applied: LogIndex,
     last: EntrySequence,
     /// The times of the revisions that are not committed yet.
@@ -52,8 +58,10 @@ pub(crate) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
+    /// `snapshot` is one of `span`.
     pub fn load(
         objects: Objects<'a>,
+        span: &Span,
         snapshot: &'a Snapshot,
         data: Data,
     ) -> Result<Replay<'a>, ReadError> {
@@ -68,17 +76,18 @@ impl<'a> Replay<'a> {
         let tables = rows.finish().map_err(|_| damaged(0))?;
         let (last, _) = last_entry(&*tables)?;
         let data = match data {
-            Data::Keys => Restored::Keys(Kv::open(tables).map_err(|_| damaged(0))?),
+            Data::Keys => Restored::Keys(Box::new(Kv::open(tables).map_err(|_| damaged(0))?)),
             Data::Redis => {
-                let dataset = Dataset::load(&*tables, DATABASES_MAX).map_err(|_| damaged(0))?;
-                Restored::Redis { dataset, ahead_ms: wall_clock_ahead_ms(&*tables)? }
+                let len_bytes = span.len_bytes_from(snapshot);
+                let limits = objects.source.memory_limits();
+                Restored::Redis(Box::new(RedisShard::new(tables, len_bytes, limits, damaged(0))?))
             }
         };
         Ok(Replay {
             data,
             objects,
             snapshot,
-            half: None,
+            has_split: false,
             applied: snapshot.index,
             last,
             times_ms: BTreeMap::new(),
@@ -100,11 +109,11 @@ impl<'a> Replay<'a> {
     /// Applies the entries of `span` up to a split, and returns the first state of its child.
     pub fn split(mut self, span: &Span, split: Split) -> Result<Replay<'a>, ReadError> {
         self.advance(span, split.index, None, &mut |_, _| {})?;
-        let (Some(half), Restored::Redis { dataset, .. }) = (self.half.take(), &mut self.data)
+        let (true, Restored::Redis(shard)) = (std::mem::take(&mut self.has_split), &mut self.data)
         else {
             return Err(ReadError::NotCovered);
         };
-        *dataset = half;
+        shard.follow_child()?;
         Ok(self)
     }
 
@@ -141,25 +150,28 @@ impl<'a> Replay<'a> {
                     self.commit(BATCH_LEN_BYTES, observe)?;
                 }
             }
-            if self.differs(segment.last(), segment.hash) {
-                return Err(objects.segment_error(number, ObjectError::WrongHash));
-            }
+            let wrong = objects.segment_error(number, ObjectError::WrongHash);
+            self.compare(segment.last(), segment.hash, wrong)?;
         }
         self.commit(0, observe)?;
-        if self.differs(span.last.index, span.hash) {
-            return Err(objects.part_error(self.snapshot, 0, ObjectError::WrongHash));
-        }
-        Ok(())
+        let wrong = objects.part_error(self.snapshot, 0, ObjectError::WrongHash);
+        self.compare(span.last.index, span.hash, wrong)
     }
 
-    fn differs(&self, index: LogIndex, hash: Option<StateHash>) -> bool {
-        self.applied == index && hash.is_some_and(|hash| hash != self.data.state_hash())
+    /// Compares the state with `hash`, if `index` is the last applied entry.
+    fn compare(
+        &mut self,
+        index: LogIndex,
+        hash: Option<StateHash>,
+        wrong: ReadError,
+    ) -> Result<(), ReadError> {
+        hash.filter(|_| self.applied == index).map_or(Ok(()), |hash| self.data.expect(hash, wrong))
     }
 
     /// As on a replica, an entry that cannot be decoded changes nothing.
     fn apply(&mut self, at_ms: i64, entry: &Entry) -> Result<(), ReadError> {
         self.applied = entry.index;
-        self.half = None;
+        self.has_split = false;
         match &mut self.data {
             Restored::Keys(kv) => {
                 let envelope = match &entry.payload {
@@ -169,7 +181,7 @@ impl<'a> Replay<'a> {
                 kv.apply_for(false, entry.index, entry.term, envelope.as_ref())?;
                 self.times_ms.entry(kv.revision()).or_insert(at_ms);
             }
-            Restored::Redis { dataset, ahead_ms } => {
+            Restored::Redis(shard) => {
                 let split_at = if let Payload::Command(command) = &entry.payload {
                     RedisEntry::split_at(command)
                 } else {
@@ -179,15 +191,16 @@ impl<'a> Replay<'a> {
                     redis_entry(entry).filter(|entry| entry.sequence.follows(self.last))
                 {
                     self.last = entry.sequence;
-                    *ahead_ms = entry.stamp.ahead_ms;
-                    dataset.apply_all(entry.at, &entry.effects);
+                    shard.ahead_ms = entry.stamp.ahead_ms;
+                    entry.effects.into_iter().try_for_each(|effect| shard.apply(effect))?;
                     // The next manifest lists it. Without that, half of the keys would be missing.
                     if split_at
                         .is_some_and(|at| !self.objects.history.splits.contains_key(&at.into()))
                     {
                         return Err(ReadError::NotCovered);
                     }
-                    self.half = split_at.map(|at| dataset.split_off(at));
+                    self.has_split = split_at.is_some();
+                    split_at.map_or(Ok(()), |at| shard.split(at))?;
                 }
             }
         }

@@ -3,6 +3,7 @@
 use crate::history::{History, Snapshot};
 use crate::segment::{Part, Segment};
 use quorate_node::declaration::Data;
+use quorate_redis_data::HashSeed;
 use quorate_table::{TableError, Tables};
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId};
@@ -14,14 +15,39 @@ pub trait Source {
     fn read(&self, names: Vec<String>)
     -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_>;
 
-    /// Empty temporary tables for this kind of data.
+    /// Empty temporary tables for this kind of data. Those for Redis data get few, large rows.
     ///
     /// # Errors
     /// [`TableError`] if they cannot be created.
     fn tables(&self, data: Data) -> Result<Box<dyn Tables>, TableError>;
 
+    fn memory_limits(&self) -> MemoryLimits;
+
+    /// A secret for the hash tables of restored Redis data. It changes no result.
+    fn hash_seed(&self) -> HashSeed {
+        HashSeed::default()
+    }
+
     /// A restore continues with an older snapshot because of this error.
     fn on_fallback(&self, error: &ReadError);
+}
+
+/// How much Redis data a restore has in memory.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryLimits {
+    /// A slice gets about this much of a snapshot and its log. It must be positive.
+    pub slice_len_bytes: u64,
+    /// The restore fails if a slice needs more, for example because of one large value.
+    pub max_bytes: u64,
+}
+
+impl MemoryLimits {
+    pub(crate) fn check(self, needed_bytes: u64) -> Result<(), ReadError> {
+        if needed_bytes > self.max_bytes {
+            return Err(ReadError::NoMemory { needed_bytes, max_bytes: self.max_bytes });
+        }
+        Ok(())
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -49,6 +75,12 @@ pub enum ReadError {
         "the shards have no common state so close to the start of the backup: choose a later moment"
     )]
     TooEarly,
+    #[error(
+        "it needs at least {} MiB of memory at once, but this command can use {} MiB: run it with more memory",
+        needed_bytes.div_ceil(1 << 20),
+        max_bytes >> 20
+    )]
+    NoMemory { needed_bytes: u64, max_bytes: u64 },
     #[error("cannot write temporary data (TMPDIR says where): {0}")]
     Tables(#[from] TableError),
 }

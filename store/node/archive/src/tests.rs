@@ -48,6 +48,10 @@ impl Source for World {
         Ok(Box::new(MemoryTables::new()))
     }
 
+    fn memory_limits(&self) -> crate::MemoryLimits {
+        unreachable!("it has no Redis data")
+    }
+
     fn on_fallback(&self, _: &ReadError) {}
 }
 

@@ -1,7 +1,7 @@
 //! Writes Redis data from a backup to the tables of a new cluster, before there is a log.
 //!
-//! Each node gets all shards. It deletes those that it does not keep when the cluster has placed
-//! them.
+//! The data arrives in parts with different keys. Each part is loaded, compared and written, and
+//! then leaves the memory. A shard that other nodes hold is only compared.
 
 use crate::declaration::{DATABASES_MAX, Keyspace};
 use crate::machine::redis::restored_rows;
@@ -12,7 +12,7 @@ use quorate_redis_data::{Dataset, HashSeed, UnixMs, as_commands};
 use quorate_resp::Reply;
 use quorate_router::ShardMap;
 use quorate_table::{TableError, Tables};
-use quorate_types::{Bytes, Dot, LogIndex, RowHash, StateHash, Term};
+use quorate_types::{Bytes, Dot, LogIndex, Term};
 
 /// Rows are written after values of this size.
 const UNWRITTEN_LEN_BYTES: usize = 1 << 20;
@@ -21,10 +21,14 @@ const UNWRITTEN_LEN_BYTES: usize = 1 << 20;
 pub struct RestoredRedis {
     map: ShardMap,
     shards: Vec<Shard>,
+    /// The keys of the parts that have ended.
+    counts: Counts,
 }
 
 struct Shard {
-    tables: Box<dyn Tables>,
+    /// `None` if this node does not hold it.
+    tables: Option<Box<dyn Tables>>,
+    /// The keys of the current part.
     data: Data,
     unwritten_len_bytes: usize,
 }
@@ -49,19 +53,27 @@ pub enum RestoredRedisError {
 }
 
 impl RestoredRedis {
-    /// Begins with the empty tables of each shard. The `seed` counts only until a node opens them.
+    /// Begins with the empty tables of each shard that this node holds, and `None` for the others.
+    /// The `seed` counts only until a node opens them.
     #[must_use]
-    pub fn new(keyspace: &Keyspace, tables: Vec<Box<dyn Tables>>, seed: HashSeed) -> RestoredRedis {
-        let data = || match keyspace.level.has_leader() {
-            true => Data::WithLeader(Dataset::with_seed(DATABASES_MAX, seed)),
-            false => Data::WithoutLeader(
-                MergedData::with_seed(DATABASES_MAX, keyspace.level.name(), seed),
-                RESTORED_DOT,
-            ),
+    pub fn new(
+        keyspace: &Keyspace,
+        tables: Vec<Option<Box<dyn Tables>>>,
+        seed: HashSeed,
+    ) -> RestoredRedis {
+        let shard = |tables: Option<Box<dyn Tables>>| {
+            // Merge state needs tables, and a comparison needs no merge state.
+            let data = if keyspace.level.has_leader() || tables.is_none() {
+                Data::WithLeader(Dataset::for_new_tables(DATABASES_MAX, seed))
+            } else {
+                let data = MergedData::with_seed(DATABASES_MAX, keyspace.level.name(), seed);
+                Data::WithoutLeader(data, RESTORED_DOT)
+            };
+            Shard { tables, data, unwritten_len_bytes: 0 }
         };
-        let shards =
-            tables.into_iter().map(|tables| Shard { tables, data: data(), unwritten_len_bytes: 0 });
-        RestoredRedis { map: keyspace.shard_map(), shards: shards.collect() }
+        let shards = tables.into_iter().map(shard).collect();
+        let counts = Dataset::new(DATABASES_MAX).counts();
+        RestoredRedis { map: keyspace.shard_map(), shards, counts }
     }
 
     /// Loads and compares a page with absolute times. Nodes that load the same pages get equal
@@ -78,36 +90,43 @@ impl RestoredRedis {
         Ok(())
     }
 
-    /// Makes the data durable, as the state after the entry with this index and term, and returns
-    /// its hash.
+    /// Writes the keys so far, and frees their memory. No later page may name one of them.
+    ///
+    /// # Errors
+    /// [`RestoredRedisError::Tables`].
+    pub fn end_part(&mut self) -> Result<(), RestoredRedisError> {
+        for shard in &mut self.shards {
+            self.counts.add(&shard.dataset().counts());
+            if shard.unwritten_len_bytes > 0 {
+                shard.write(LogIndex(0), Term(0))?;
+            }
+            shard.release_keys();
+        }
+        Ok(())
+    }
+
+    /// Makes the data durable, as the state after the entry with this index and term.
     ///
     /// # Errors
     /// [`RestoredRedisError`] if the data is incomplete.
     pub fn finish(
-        self,
+        mut self,
         expected: &Counts,
         index: LogIndex,
         term: Term,
-    ) -> Result<StateHash, RestoredRedisError> {
-        let mut found = Counts::default();
-        self.shards.iter().for_each(|shard| found.add(&shard.dataset().counts()));
-        if found != *expected {
+    ) -> Result<(), RestoredRedisError> {
+        self.end_part()?;
+        if self.counts != *expected {
             return Err(RestoredRedisError::Miscounted {
-                found: found.total(),
+                found: self.counts.total(),
                 expected: expected.total(),
             });
         }
-        let mut hash = StateHash::default();
         for mut shard in self.shards {
             shard.write(index, term)?;
-            shard.tables.persist_handle().persist()?;
-            let own = match &shard.data {
-                Data::WithLeader(dataset) => dataset.state_hash(),
-                Data::WithoutLeader(data, _) => data.state_hash(),
-            };
-            hash.add(&RowHash::new().part(&own.0.to_le_bytes()));
+            shard.tables.iter().try_for_each(|tables| tables.persist_handle().persist())?;
         }
-        Ok(hash)
+        Ok(())
     }
 }
 
@@ -126,10 +145,11 @@ impl Shard {
                 dataset.load_values(UnixMs(0), values, &mut Vec::new())
             }
             Data::WithoutLeader(data, dot) => {
+                let tables = self.tables.as_deref().expect("merged data has tables");
                 for command in as_commands(values).map_err(RestoredRedisError::Different)? {
                     dot.sequence += 1;
                     if let Some(Reply::Error(reason)) =
-                        data.evaluate(&*self.tables, *dot, 0, 0, &[command])?.replies.pop()
+                        data.evaluate(tables, *dot, 0, 0, &[command])?.replies.pop()
                     {
                         return Err(RestoredRedisError::Refused(
                             String::from_utf8_lossy(&reason).into_owned(),
@@ -139,7 +159,7 @@ impl Shard {
                 data.dataset().compare(&values.checks, None)
             }
         };
-        self.unwritten_len_bytes += values.len_bytes();
+        self.unwritten_len_bytes += values.len_bytes().max(1);
         match response {
             TransferResponse::Different(key) => Err(RestoredRedisError::Different(key)),
             TransferResponse::Refused(reason) => Err(RestoredRedisError::Refused(reason)),
@@ -152,9 +172,17 @@ impl Shard {
 
     fn write(&mut self, index: LogIndex, term: Term) -> Result<(), TableError> {
         self.unwritten_len_bytes = 0;
+        let Some(tables) = &mut self.tables else { return Ok(()) };
         match &mut self.data {
-            Data::WithLeader(dataset) => self.tables.commit(restored_rows(dataset, index, term)),
-            Data::WithoutLeader(data, dot) => write_restored(&mut *self.tables, data, *dot),
+            Data::WithLeader(dataset) => tables.commit(restored_rows(dataset, index, term)),
+            Data::WithoutLeader(data, dot) => write_restored(&mut **tables, data, *dot),
+        }
+    }
+
+    fn release_keys(&mut self) {
+        match &mut self.data {
+            Data::WithLeader(dataset) => dataset.release_keys(),
+            Data::WithoutLeader(data, _) => *data = data.emptied(),
         }
     }
 }

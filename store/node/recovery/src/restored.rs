@@ -5,7 +5,7 @@
 //!
 //! **Idea:** each member gets the same backups. Each log starts after an entry that represents the
 //! whole backup and that no member has. First the tables are written, then the log, and finally the
-//! identity.
+//! identity. All members calculate the same placement, and each writes only its own shards.
 //!
 //! **Invariant:** in a directory with an identity, tables and log are complete and durable. Without
 //! an identity, a node rejects the directory.
@@ -49,13 +49,14 @@ pub enum RestoreError<E: std::error::Error + 'static> {
 /// The initial data of a keyspace, as of the entry [`RESTORED`].
 pub enum RestoredData {
     Keys(Kv),
-    /// The hash of durable Redis data.
+    /// Redis data, which is durable. The hash covers all shards, also those of other members.
     Redis(StateHash),
 }
 
 /// Creates the data directory `path` for the node in `plan`. `fill` writes the initial data of each
-/// of the `keyspaces` into the empty tables of its shards. They are among the `declarations`, which
-/// become the catalog. The other keyspaces are empty when the node starts. For `open_engine`, see
+/// of the `keyspaces` into the empty tables of its shards. It gets `None` for a shard of Redis data
+/// that only other members hold. The `keyspaces` are among the `declarations`, which become the
+/// catalog. The other keyspaces are empty when the node starts. For `open_engine`, see
 /// [`crate::open`]. Returns the results of `fill` in the same order.
 ///
 /// # Errors
@@ -70,7 +71,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
     disk: &Arc<dyn Disk>,
     path: &Path,
     open_engine: impl FnOnce(&Path) -> Result<Arc<dyn Engine>, TableError>,
-    mut fill: impl FnMut(&Keyspace, Vec<Box<dyn Tables>>) -> Result<(RestoredData, T), E>,
+    mut fill: impl FnMut(&Keyspace, Vec<Option<Box<dyn Tables>>>) -> Result<(RestoredData, T), E>,
 ) -> Result<Vec<T>, RestoreError<E>> {
     let mut data_dir = DataDir::open(disk.as_ref(), path)?;
     if data_dir.identity().is_some() {
@@ -78,6 +79,8 @@ pub fn restore<T, E: std::error::Error + 'static>(
     }
 
     let engine = open_engine(&data_dir.tables_dir())?;
+    let metadata = metadata(plan, declarations);
+    let is_here = |shard| metadata.placed_on(shard).is_none_or(|nodes| nodes.contains(&plan.me));
     let mut filled = Vec::new();
     let mut state = StateHash::default();
     let default = declarations.get(DEFAULT_KEYSPACE).expect("all declarations have it");
@@ -90,6 +93,8 @@ pub fn restore<T, E: std::error::Error + 'static>(
             kv.apply(RESTORED.0, RESTORED.1, None)?;
             RestoredData::Keys(kv)
         } else {
+            let shards = keyspace.shards().into_iter().zip(tables);
+            let tables = shards.map(|(shard, tables)| is_here(shard).then_some(tables)).collect();
             let (data, report) = fill(keyspace, tables).map_err(RestoreError::Fill)?;
             filled.push(report);
             data
@@ -97,7 +102,10 @@ pub fn restore<T, E: std::error::Error + 'static>(
 
         if let RestoredData::Keys(kv) = &mut data {
             if keyspace.id == DEFAULT_GROUP {
-                kv.import_members(metadata(plan, declarations, kv));
+                // Each node restores by itself, so this cannot be random. The hash covers the salts
+                // of all passwords.
+                let hash_secret = kv.state_hash().0 as u64 ^ plan.cluster.0;
+                kv.import_members(ClusterMetadata { hash_secret, ..metadata.clone() });
                 kv.commit()?;
             }
             assert_eq!(kv.applied(), RESTORED, "the log starts at the applied index of the state");
@@ -112,15 +120,17 @@ pub fn restore<T, E: std::error::Error + 'static>(
     let options = WalOptions { cluster, node: plan.me, segment_bytes: plan.segment_bytes };
     let (mut wal, _) = Wal::open(disk.clone(), &data_dir.log_dir(), options)?;
     let (index, term) = RESTORED;
-    let configuration = Configuration::of_voters(plan.members.clone());
-    let write = LogWrite {
-        loss: None,
-        reset: Some(SnapshotMeta { index, term, configuration }),
-        hard_state: Some(HardState { term, vote: None }),
-        entries: Vec::new(),
-    };
     let with_leaders = keyspaces.iter().chain(empty).filter(|keyspace| keyspace.level.has_leader());
-    for group in with_leaders.flat_map(Keyspace::shards) {
+    for group in with_leaders.flat_map(Keyspace::shards).filter(|group| is_here(*group)) {
+        let placed = metadata.placed_on(group).map(|nodes| nodes.iter().copied().collect());
+        let configuration =
+            Configuration::of_voters(placed.unwrap_or_else(|| plan.members.clone()));
+        let write = LogWrite {
+            loss: None,
+            reset: Some(SnapshotMeta { index, term, configuration }),
+            hard_state: Some(HardState { term, vote: None }),
+            entries: Vec::new(),
+        };
         wal.append(group, &write)?;
     }
     wal.sync()?;
@@ -155,12 +165,10 @@ fn restored_row(cluster: ClusterId, keyspace: &str, data: &RestoredData) -> RowH
         .part(&revision)
 }
 
-/// The metadata of a cluster whose default keyspace was restored as `kv`.
-fn metadata(plan: &Plan, declarations: &Declarations, kv: &Kv) -> ClusterMetadata {
+/// The catalog and the placement of the restored cluster.
+fn metadata(plan: &Plan, declarations: &Declarations) -> ClusterMetadata {
     let (catalog, _) = Declarations::default().seed(declarations, plan.me);
     let mut metadata = ClusterMetadata::of_backup(&catalog).expect("it is the first change");
-    // Each node restores by itself, so this cannot be random. The hash covers the salts of all
-    // passwords.
-    metadata.hash_secret = kv.state_hash().0 as u64 ^ plan.cluster.0;
+    metadata.place_restored(&plan.members);
     metadata
 }

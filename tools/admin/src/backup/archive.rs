@@ -2,15 +2,17 @@
 
 use super::moment::{self, show};
 use super::options::{Context, failed};
+use crate::load::memory::Memory;
 use crate::load::report::Report;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use indicatif::ProgressBar;
 use quorate_archive::driver::{Bucket, Destination};
 use quorate_archive::{
-    ArchivedKeyspace, Branch, Listing, Manifest, ObjectError, ReadError, Reader, Restored, Source,
+    ArchivedKeyspace, Branch, Listing, Manifest, MemoryLimits, ObjectError, ReadError, Reader,
+    Restored, Source,
 };
-use quorate_backup::{DumpWriter, Export, ShardRows, ValueFile, ValueFileError};
+use quorate_backup::{DumpWriter, Export, TemporaryTables, ValueFile, check_temporary_space};
 use quorate_command::failure::Failure;
 use quorate_command::output::progress_line;
 use quorate_control::jobs::selects;
@@ -18,9 +20,9 @@ use quorate_kv::Kv;
 use quorate_management::BackupInfo;
 use quorate_membership::{ClusterMetadata, Merge, Task, Tokens};
 use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, Declarations, Keyspace};
-use quorate_redis_data::UnixMs;
+use quorate_redis_data::{HashSeed, UnixMs};
 use quorate_storage::{DiskEngine, TableOptions};
-use quorate_table::{Engine, MemoryTables, TableError, Tables};
+use quorate_table::{Engine, TableError, Tables};
 use quorate_types::GroupId;
 use quorate_types::codec::decode_whole;
 use std::cell::Cell;
@@ -313,38 +315,35 @@ impl<'a> Archive<'a> {
     }
 
     pub fn read_at(&self, keyspace: &Keyspace, at_ms: i64) -> Result<Content, ReadError> {
-        let unwritten = |error: ValueFileError| TableError::Io { detail: error.to_string().into() };
         let reader = self.reader(keyspace)?;
-        self.begin(format!("reading {}", keyspace.name), reader.len_bytes(at_ms));
+        let len_bytes = reader.len_bytes(at_ms);
+        check_temporary_space(0, len_bytes).map_err(unwritten)?;
+        self.begin(format!("reading {}", keyspace.name), len_bytes);
+
         let mut file = Box::new(ValueFile::new().map_err(unwritten)?);
         let cutoff_ms = self.cutoff_ms.max(at_ms);
         let is_wanted = |database, key: &[u8]| {
             self.merge.as_ref().is_none_or(|merge| selects(merge, database, key))
         };
         if !keyspace.level.has_leader() {
-            let mut rows = ShardRows::default();
-            for part in reader.parts_at(at_ms)? {
-                let part = part?;
-                // The file counts the expired keys, so it needs all of them.
-                let shard = rows.merge(&part.rows, part.is_first, UnixMs(i64::MIN))?;
-                if part.is_last {
-                    file.add(shard.clone(), UnixMs(cutoff_ms), &is_wanted).map_err(unwritten)?;
-                }
-            }
+            reader.read_without_leader(at_ms, &mut |slice| {
+                file.add(slice, UnixMs(cutoff_ms), &is_wanted).map_err(unwritten)
+            })?;
             return Ok(Content::Redis(file));
         }
+
         let mut decided = BTreeSet::new();
         for shard in reader.shards_at(at_ms)? {
-            match shard?.2 {
-                Restored::Keys(kv) => return Ok(Content::Keys(Box::new(kv))),
-                Restored::Redis { mut dataset, ahead_ms } => {
-                    let ahead_ms = quorate_node::shown_ahead_ms(ahead_ms);
-                    dataset.set_wall_clock_ahead(ahead_ms);
-                    dataset.finish_all(&mut decided);
-                    file.add(dataset, UnixMs(cutoff_ms - ahead_ms), &is_wanted)
-                        .map_err(unwritten)?;
-                }
-            }
+            let mut shard = match shard?.2 {
+                Restored::Keys(kv) => return Ok(Content::Keys(kv)),
+                Restored::Redis(shard) => shard,
+            };
+            let ahead_ms = quorate_node::shown_ahead_ms(shard.ahead_ms);
+            shard.finish_all(&mut decided)?;
+            shard.read(&mut |mut slice| {
+                slice.set_wall_clock_ahead(ahead_ms);
+                file.add(slice, UnixMs(cutoff_ms - ahead_ms), &is_wanted).map_err(unwritten)
+            })?;
         }
         Ok(Content::Redis(file))
     }
@@ -469,6 +468,10 @@ fn choose(listing: &Listing, wanted: Option<&str>) -> Result<Branch, Failure> {
     Err(Failure::new(text))
 }
 
+fn unwritten(error: impl std::fmt::Display) -> TableError {
+    TableError::Io { detail: error.to_string().into() }
+}
+
 pub(super) fn unlisted(keyspace: &str) -> String {
     format!(
         "keyspace {keyspace}: no manifest lists a moment. Its first snapshot is not complete, or objects in manifests/ are missing"
@@ -497,10 +500,18 @@ impl Source for Archive<'_> {
     /// Only the last tables with etcd keys may be in use.
     fn tables(&self, data: Data) -> Result<Box<dyn Tables>, TableError> {
         if data == Data::Redis {
-            return Ok(Box::new(MemoryTables::new()));
+            return Ok(Box::new(TemporaryTables::new()?));
         }
         self.engine.remove(&|_| true)?;
         self.engine.open(&self.spaces.replace(self.spaces.get() + 1).to_string())
+    }
+
+    fn memory_limits(&self) -> MemoryLimits {
+        Memory::measure().limits()
+    }
+
+    fn hash_seed(&self) -> HashSeed {
+        quorate_backup::random_hash_seed()
     }
 
     fn on_fallback(&self, error: &ReadError) {

@@ -43,7 +43,7 @@ const SERVICE_PREFIXES: [&str; 5] =
 
 Clients see nothing until the cluster has all keys, and has compared them with the backup. --in-place then shows what would change, and asks. It never changes users, members, leases, or etcd keys with a lease.
 
-This command needs memory for two copies of one shard with Redis data, and space for the keyspace in TMPDIR. A causal or eventual keyspace is restored from its last snapshot before the moment.")]
+This command needs space in TMPDIR for up to three times the keyspace. A causal or eventual keyspace is restored from its last snapshot before the moment.")]
 pub(crate) struct Args {
     /// The name that the keyspace had then
     keyspace: String,

@@ -11,6 +11,7 @@ use super::Args;
 use crate::api::Api;
 use crate::load::feeder::{Feeder, Plan, declaration_of, fatal};
 use crate::load::jobs::{self, Source};
+use crate::load::memory::{FIRST_PAGE_KEYS, next_page_keys};
 use crate::load::pages::{PairPages, pair_len_bytes};
 use crate::load::report::Report;
 use bytes::Bytes;
@@ -30,8 +31,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Keys in one request to the source.
-const PAGE_KEYS: i64 = 500;
+/// The most keys in one request to the source.
+const PAGE_KEYS_MAX: usize = 500;
 /// Deleted keys, or leases, in one request to the destination.
 const NAMES_MAX: usize = 256;
 const CONCURRENT_LEASES: usize = 64;
@@ -121,11 +122,12 @@ struct Scan {
     revision: i64,
     /// The start of the next page, if there is one.
     from: Option<Bytes>,
+    page_keys: usize,
 }
 
 impl Scan {
     fn new(revision: i64) -> Scan {
-        Scan { revision, from: Some(Bytes::new()) }
+        Scan { revision, from: Some(Bytes::new()), page_keys: FIRST_PAGE_KEYS }
     }
 
     async fn next(&mut self, source: &Client) -> Result<Option<Vec<KeyValue>>, String> {
@@ -136,12 +138,15 @@ impl Scan {
             key,
             range_end,
             revision: self.revision,
-            limit: PAGE_KEYS,
+            limit: self.page_keys as i64,
             ..Default::default()
         };
         let page = source.range(request).await.map_err(unread)?;
         self.from =
             page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
+
+        let largest_bytes = page.kvs.iter().map(|pair| pair.value.len()).max().unwrap_or(0);
+        self.page_keys = next_page_keys(self.page_keys, largest_bytes).min(PAGE_KEYS_MAX);
         Ok(Some(page.kvs.into_iter().map(pair_of).collect()))
     }
 }

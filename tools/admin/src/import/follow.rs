@@ -14,6 +14,7 @@ use super::translate::{Translator, other_database};
 use crate::load::dumps::Dump;
 use crate::load::feeder::{Feeder, fatal};
 use crate::load::jobs::{self, Source};
+use crate::load::memory::Memory;
 use crate::load::pages::{Files, send_page, send_pages};
 use crate::load::redis_port::{Cluster, RedisPort};
 use crate::load::report::{self, Report};
@@ -83,8 +84,16 @@ pub(super) async fn import(
             .map_err(|error| lost.take().unwrap_or_else(|| failed(error)))?;
         progress.finish_and_clear();
         let is_ending = Cell::new(false);
-        let import =
-            Import { args, primaries, port, cluster, source, lost: &lost, is_ending: &is_ending };
+        let import = Import {
+            args,
+            primaries,
+            port,
+            cluster,
+            source,
+            lost: &lost,
+            is_ending: &is_ending,
+            memory: Memory::measure(),
+        };
         import.run(files.into_iter().collect::<Result<_, _>>()?).await
     };
 
@@ -103,6 +112,7 @@ struct Import<'a> {
     /// Why no more changes arrive.
     lost: &'a Cell<Option<Failure>>,
     is_ending: &'a Cell<bool>,
+    memory: Memory,
 }
 
 impl Import<'_> {
@@ -111,6 +121,13 @@ impl Import<'_> {
         let reader =
             DumpReader::new(now(), NO_CUTOFF, self.args.source.database).map_err(failed)?;
         read_dumps(reader, files, self.args.options.skip_unsupported).await
+    }
+
+    /// Checks that a mirror with data of this size fits.
+    fn check_memory(&self, data_bytes: u64) -> Result<(), Failure> {
+        // Without a second dump, the import ends with a copy of the mirror.
+        let copies = if self.args.no_compare { 2 } else { 1 };
+        self.memory.check(copies * data_bytes, "--follow", "stop the writers and leave it out")
     }
 
     async fn run(&self, files: Vec<Fetched>) -> Result<Report, Failure> {
@@ -128,6 +145,7 @@ impl Import<'_> {
         }
 
         let first = self.read(files).await?;
+        self.check_memory(first.file.memory_bytes.iter().sum())?;
         let unsupported = first.report("").left_behind;
         // Keys would expire in a hidden keyspace without a leader, so that gets them at the end.
         let planned = cluster
@@ -290,6 +308,7 @@ impl Follower<'_> {
             is_idle &= changes.offset >= primary.received().min(*end);
             self.execute(number).map_err(|why| primary.failure(&why))?;
         }
+        self.import.check_memory(self.mirror.dataset.memory_bytes())?;
         Ok(is_idle)
     }
 

@@ -157,7 +157,10 @@ impl<'a> Primary<'a> {
             return Err(io::Error::other("it did not send its data").into());
         };
         let mut file = NamedTempFile::new()?;
+        let mut len_bytes = 0;
         let received = replica.dump(|bytes| {
+            quorate_backup::check_temporary_space(len_bytes, bytes.len() as u64)?;
+            len_bytes += bytes.len() as u64;
             on_bytes(bytes.len() as u64);
             file.write_all(bytes)
         });

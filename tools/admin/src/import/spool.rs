@@ -31,6 +31,7 @@ impl Spool {
     pub(super) fn push(&self, bytes: &[u8]) -> io::Result<()> {
         let mut inner = self.inner.hold();
         let end = inner.written;
+        quorate_backup::check_temporary_space(end, bytes.len() as u64)?;
         inner.file.seek(SeekFrom::Start(end))?;
         inner.file.write_all(bytes)?;
         inner.written += bytes.len() as u64;

@@ -85,7 +85,9 @@ impl Dump {
             )));
         }
         Ok(Dump {
-            file: reader.finish().map_err(super::failed)?,
+            file: reader
+                .finish()
+                .map_err(|error| Failure::new(format!("nothing was written: {error}")))?,
             supported: KeyCounts(supported),
             unsupported,
         })

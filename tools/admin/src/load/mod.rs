@@ -7,6 +7,7 @@ mod commands;
 pub(crate) mod dumps;
 pub(crate) mod feeder;
 pub(crate) mod jobs;
+pub(crate) mod memory;
 pub(crate) mod pages;
 pub(crate) mod redis;
 pub(crate) mod redis_port;

@@ -245,14 +245,15 @@ impl Source {
     fn fill(
         &self,
         keyspace: &Keyspace,
-        mut tables: Vec<Box<dyn Tables>>,
+        mut tables: Vec<Option<Box<dyn Tables>>>,
         revisions: Revisions,
     ) -> Result<(RestoredData, Restored), Failure> {
         let (index, term) = RESTORED;
         match self {
             Source::Keys(backup) => {
+                let tables = tables.remove(0).expect("all members hold etcd keys");
                 let (mut kv, filled) = backup
-                    .fill(tables.remove(0), revisions.upto, revisions.bump, index, term)
+                    .fill(tables, revisions.upto, revisions.bump, index, term)
                     .map_err(failed)?;
                 if revisions.follow_clock {
                     kv.await_revision_floor();
@@ -263,10 +264,15 @@ impl Source {
             Source::Redis(file) => {
                 let mut data =
                     RestoredRedis::new(keyspace, tables, quorate_backup::random_hash_seed());
-                for page in file.values().chain(file.checks()) {
-                    data.load(page.map_err(failed)?).map_err(failed)?;
+                for pages in file.parts() {
+                    for page in pages {
+                        data.load(page.map_err(failed)?).map_err(failed)?;
+                    }
+                    data.end_part().map_err(failed)?;
                 }
-                let state = data.finish(&file.counts, index, term).map_err(failed)?;
+                data.finish(&file.counts, index, term).map_err(failed)?;
+
+                let state = file.hash.state_hash();
                 Ok((RestoredData::Redis(state), Restored::Redis(Report::of(file, "the backup"))))
             }
         }

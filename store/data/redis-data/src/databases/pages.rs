@@ -71,6 +71,8 @@ pub(crate) struct Pages {
     shared_before: u64,
     /// The buckets whose rows count. `None`: there was no split.
     buckets: Option<(u16, u16)>,
+    /// Whether pages can have keys that are no longer in memory. Then no generation may begin.
+    keeps_all: bool,
 }
 
 /// The sizes that decide whether rows are written again.
@@ -114,6 +116,16 @@ pub(crate) struct Row {
 }
 
 impl Row {
+    /// Appends it to a page.
+    pub(crate) fn put(&self, page: &mut Vec<u8>) {
+        page.put_u8(self.kind as u8);
+        page.put_varint(self.incarnation.0);
+        page.put_bytes(&self.name);
+        if !self.is_gone() {
+            page.put_bytes(&self.value);
+        }
+    }
+
     pub(crate) fn is_part(&self) -> bool {
         matches!(self.kind, Kind::Part | Kind::PartGone)
     }
@@ -124,6 +136,16 @@ impl Row {
 }
 
 impl Pages {
+    /// From now on, pages are only added.
+    pub(crate) fn keep_all(&mut self) {
+        assert!(!self.needs_older, "the older pages would be removed");
+        self.keeps_all = true;
+    }
+
+    pub(crate) fn keeps_all(&self) -> bool {
+        self.keeps_all
+    }
+
     pub(crate) fn generation(&self) -> u64 {
         self.generation
     }
@@ -232,7 +254,7 @@ impl Pages {
     /// Starts a generation if it is time. Returns how many old rows to write again now.
     pub(crate) fn begin(&mut self, sizes: Sizes) -> usize {
         self.complete_memory_bytes.get_or_insert(sizes.memory_bytes);
-        if self.is_due(sizes) {
+        if self.is_due(sizes) && !self.keeps_all {
             self.generation += 1;
             self.first = self.next;
             self.needs_older = true;
@@ -265,6 +287,10 @@ impl Pages {
             self.complete_memory_bytes = Some(memory_bytes);
             GENERATION_COMPLETE.reach();
             self.needs_older = false;
+            self.complete_len_bytes = self.len_bytes;
+        }
+        if self.keeps_all {
+            // Otherwise, the next owner would take most pages for obsolete, and write them again.
             self.complete_len_bytes = self.len_bytes;
         }
         let mut removed = std::mem::take(&mut self.swept.0);

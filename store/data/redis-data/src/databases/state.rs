@@ -26,6 +26,11 @@ pub(crate) struct Position {
     next_incarnation: Incarnation,
 }
 
+/// What a database with keys adds to the state hash.
+pub(crate) fn database_row(number: u16, of_keys: StateHash) -> RowHash {
+    RowHash::new().part(&number.to_le_bytes()).part(&of_keys.0.to_le_bytes())
+}
+
 /// The default has no database, and allocates nothing.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ReplicatedState {
@@ -164,8 +169,7 @@ impl ReplicatedState {
         for (number, database) in
             (0u16..).zip(self.all()).filter(|(_, database)| database.len() > 0)
         {
-            let of_keys = database.keys().hash().0.to_le_bytes();
-            hash.add(&RowHash::new().part(&number.to_le_bytes()).part(&of_keys));
+            hash.add(&database_row(number, database.keys().hash()));
         }
         hash
     }
@@ -195,6 +199,20 @@ impl ReplicatedState {
             sizes,
             batch,
         )
+    }
+
+    pub(crate) fn keep_all_pages(&mut self) {
+        self.pages.keep_all();
+    }
+
+    /// Drops the keys of clients from memory. Their rows stay current.
+    pub(crate) fn release_keys(&mut self) {
+        assert!(self.pages.keeps_all(), "a new generation would lack these keys");
+        let selectable = self.selectable().len();
+        for (number, database) in (0..).zip(&mut self.databases[..selectable]) {
+            let keys = Keys::new(database.keys().incarnation(), self.undo_log.hash_seed);
+            *database = Database::new(number, keys);
+        }
     }
 
     /// An undo marks what it restores as changed, but not the parts of a stream or of a whole

@@ -179,6 +179,16 @@ impl Dataset {
         effects
     }
 
+    /// As [`Dataset::finish_all`], but returns the effects of the committed transactions instead of
+    /// applying them.
+    pub fn take_committed(&mut self, decided: &mut BTreeSet<TransactionId>) -> Vec<Effect> {
+        let effects = self.committed_effects(decided);
+        for id in self.prepared_transactions().collect::<Vec<_>>() {
+            self.remove_record(Record::Prepared(id));
+        }
+        effects
+    }
+
     fn prepared_record(&self, id: TransactionId) -> Option<Reader> {
         let entry = self.state().transactions().get(&Record::Prepared(id).key())?;
         let Value::String(text) = entry.value else { return None };

@@ -48,7 +48,7 @@ pub(crate) enum Form {
 
 impl Form {
     #[inline]
-    pub(super) fn of(number: u8) -> Option<Form> {
+    pub(crate) fn of(number: u8) -> Option<Form> {
         Some(match number {
             1 => Form::AutoString,
             2 => Form::TextString,

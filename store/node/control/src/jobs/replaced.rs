@@ -18,7 +18,8 @@ pub fn selects(merge: &Merge, database: u16, key: &[u8]) -> bool {
 
 pub(super) struct Replaced {
     pub merge: Merge,
-    /// For an import: the hashes of the keys that both sides have.
+    /// For an import: the hashes of the keys that both sides have. The job has checked the room
+    /// for two copies of such a key, and makes only one. A hash is smaller than the other.
     common: BTreeSet<u128>,
 }
 

@@ -86,7 +86,7 @@ pub fn fork(path: &Path, name: &str) -> Result<(String, ClusterId), OpenError> {
 pub fn restore<T, E: std::error::Error + 'static>(
     config: &NodeConfig,
     keyspaces: &[Keyspace],
-    fill: impl FnMut(&Keyspace, Vec<Box<dyn Tables>>) -> Result<(RestoredData, T), E>,
+    fill: impl FnMut(&Keyspace, Vec<Option<Box<dyn Tables>>>) -> Result<(RestoredData, T), E>,
 ) -> Result<Vec<T>, RestoreError<E>> {
     let me = config.me().expect("the node is one of the members").id;
     let cluster = config.cluster_id();

@@ -33,8 +33,8 @@ fn restored(
         version: 1,
         ..KeyValue::default()
     };
-    let fill = |keyspace: &Keyspace, mut tables: Vec<_>| {
-        let mut import = Import::new(tables.remove(0), Revision(0))?;
+    let fill = |keyspace: &Keyspace, mut tables: Vec<Option<_>>| {
+        let mut import = Import::new(tables.remove(0).unwrap(), Revision(0))?;
         import.add(Record::Put(pair("key")))?;
         if fails {
             import.add(Record::Put(pair("")))?;

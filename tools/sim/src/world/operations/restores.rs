@@ -9,8 +9,8 @@ use crate::world::environment::Environment;
 use crate::world::environment::event::Event;
 use crate::world::environment::timing_seed::Topic;
 use quorate_archive::{
-    ArchivedKeyspace, Archiver, Confirmed, Manifest, ObjectError, Policy, ReadError, Reader,
-    Restored, Source, Window,
+    ArchivedKeyspace, Archiver, Confirmed, Manifest, MemoryLimits, ObjectError, Policy, ReadError,
+    Reader, Restored, Source, Window,
 };
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_node::declaration::{DATABASES_MAX, Data};
@@ -97,6 +97,11 @@ impl Source for Backups {
 
     fn tables(&self, _: Data) -> Result<Box<dyn Tables>, TableError> {
         Ok(Box::new(MemoryTables::new()))
+    }
+
+    /// Most shards get several slices.
+    fn memory_limits(&self) -> MemoryLimits {
+        MemoryLimits { slice_len_bytes: 1 << 10, max_bytes: u64::MAX }
     }
 
     fn on_fallback(&self, error: &ReadError) {
@@ -338,13 +343,14 @@ fn check_moment(
             ));
         }
 
-        let Restored::Redis { mut dataset, .. } = data else { continue };
-        if log.hashes.get(&upto).is_some_and(|hash| *hash != dataset.state_hash()) {
+        let Restored::Redis(mut restored) = data else { continue };
+        let prepared: BTreeSet<TransactionId> = restored.prepared_transactions().collect();
+        let read = restored.finish_all(&mut decided).and_then(|()| restored.read(&mut |_| Ok(())));
+        let found = read.map_err(|error| format!("fails: {error}"))?;
+        if log.hashes.get(&upto).is_some_and(|hash| *hash != found) {
             return Err(format!("has other data in shard {shard} than the replicas had at {upto}"));
         }
 
-        let prepared: BTreeSet<TransactionId> = dataset.prepared_transactions().collect();
-        dataset.finish_all(&mut decided);
         for (id, (index, _)) in logs
             .values()
             .flat_map(|log| &log.decided)

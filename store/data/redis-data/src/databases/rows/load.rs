@@ -23,7 +23,7 @@ const INCARNATIONS_MAX: u64 = 1 << 62;
 /// The content of the head row.
 pub(crate) struct Head {
     next: Incarnation,
-    databases: Vec<Incarnation>,
+    pub(super) databases: Vec<Incarnation>,
     pub(crate) pages: Pages,
     pub(crate) hash_seed: HashSeed,
 }
@@ -231,17 +231,32 @@ pub(crate) fn load(tables: &dyn Read, hash_seed: Option<HashSeed>) -> Result<Sto
         return Ok(Stored { hash_seed: hash_seed.unwrap_or_default(), ..Stored::default() });
     };
     head.hash_seed = hash_seed.unwrap_or(head.hash_seed);
-    let mut loading = Loading::new(&head);
+    let pages = head.pages.counting().map(|(table, number)| {
+        let page = tables.get(table, &pages::key(number))?;
+        page.ok_or_else(|| corrupt("a page", format_args!("number {number} is missing")))
+    });
+    load_with_head(&head, pages)
+}
+
+/// As [`load`], but with `pages` in place of those in the tables.
+pub(crate) fn load_pages(
+    tables: &dyn Read,
+    pages: impl Iterator<Item = Result<Bytes, TableError>>,
+) -> Result<Stored, TableError> {
+    let Some(head) = Head::load(tables)? else { return Ok(Stored::default()) };
+    load_with_head(&head, pages)
+}
+
+fn load_with_head(
+    head: &Head,
+    pages: impl Iterator<Item = Result<Bytes, TableError>>,
+) -> Result<Stored, TableError> {
+    let mut loading = Loading::new(head);
     if loading.owners.len() < head.databases.len() {
         return Err(corrupt("the databases", "two have one incarnation"));
     }
-    for (table, number) in head.pages.counting() {
-        let Some(page) = tables.get(table, &pages::key(number))? else {
-            return Err(corrupt("a page", format_args!("number {number} is missing")));
-        };
-        loading
-            .page(page)
-            .map_err(|error| corrupt("a page", format_args!("number {number}: {error}")))?;
+    for page in pages {
+        loading.page(page?).map_err(|error| corrupt("a page", error))?;
     }
-    loading.end(&head)
+    loading.end(head)
 }

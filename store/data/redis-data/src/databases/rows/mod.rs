@@ -45,10 +45,13 @@
 //! After a deletion, the rows of the parts remain, but nothing has their incarnation anymore.
 //! **Invariant:** a page with parts of a collection also contains the row of its key.
 
+mod divide;
 mod load;
 mod sweep;
 
-pub(crate) use load::{Head, Loading, Stored, load, stored_len_bytes};
+pub use divide::PageSink;
+pub(crate) use divide::divide;
+pub(crate) use load::{Head, Loading, Stored, load, load_pages, stored_len_bytes};
 pub(crate) use sweep::sweep;
 
 use crate::collections::hash_seed::HashSeed;
