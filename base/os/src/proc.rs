@@ -25,6 +25,8 @@ pub struct Memory {
     pub resident_bytes: u64,
     /// The maximum since the process started, if the system reports it.
     pub resident_peak_bytes: Option<u64>,
+    /// The resident part of mapped files, such as the program, if the system reports it.
+    pub file_bytes: Option<u64>,
     pub virtual_bytes: u64,
 }
 
@@ -55,10 +57,10 @@ impl Process {
         let pid = self.0.file_name().and_then(|name| name.to_str()?.parse().ok());
         let [resident_bytes, virtual_bytes] =
             crate::macos::memory_bytes(pid.unwrap_or_else(std::process::id))?;
-        Ok(Memory { resident_bytes, resident_peak_bytes: None, virtual_bytes })
+        Ok(Memory { resident_bytes, resident_peak_bytes: None, file_bytes: None, virtual_bytes })
     }
 
-    /// Requests wait for this, so it looks up three lines and does not parse the whole file.
+    /// Requests wait for this, so it looks up a few lines and does not parse the whole file.
     #[cfg(not(target_os = "macos"))]
     pub fn memory(&self) -> io::Result<Memory> {
         let status = fs::read_to_string(self.0.join("status"))?;
@@ -66,6 +68,7 @@ impl Process {
         Ok(Memory {
             resident_bytes: size("VmRSS:")?,
             resident_peak_bytes: size("VmHWM:").ok(),
+            file_bytes: size("RssFile:").ok(),
             virtual_bytes: size("VmSize:")?,
         })
     }

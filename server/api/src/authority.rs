@@ -70,6 +70,13 @@ struct Frames {
 impl Frames {
     /// Corrects the frames in `bytes`. Returns how many bytes there are before an incomplete one.
     fn correct(&mut self, bytes: &mut [u8]) -> usize {
+        let mut data_frames = 0;
+        let len_bytes = self.correct_each(bytes, &mut data_frames);
+        self.unread.iter().for_each(|unread| unread.received(len_bytes, data_frames));
+        len_bytes
+    }
+
+    fn correct_each(&mut self, bytes: &mut [u8], data_frames: &mut usize) -> usize {
         let mut at = 0;
         loop {
             let unchanged_len_bytes = self.unchanged_len_bytes.min(bytes.len() - at);
@@ -91,7 +98,7 @@ impl Frames {
             let len_bytes =
                 usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
             if head[3] == DATA {
-                self.unread.iter().for_each(|unread| unread.received(len_bytes));
+                *data_frames += 1;
             } else if head[3] == HEADERS && len_bytes <= HELD_FRAME_MAX_LEN_BYTES {
                 let Some(payload) = payload.get_mut(..len_bytes) else { return at };
                 // Leave invalid input to the HTTP/2 library.
@@ -227,6 +234,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityRewriter<S> {
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        // The library reads until the socket is empty, and starts a task for each request.
+        if this.frames.unread.as_ref().is_some_and(|unread| unread.is_closed()) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+
         while this.ready_len_bytes == 0 {
             if this.held.is_empty() {
                 let start = out.filled().len();

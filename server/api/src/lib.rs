@@ -9,6 +9,7 @@
 #[cfg(all(test, debug_assertions))]
 mod amplification;
 mod authority;
+mod charged_response;
 #[doc(hidden)]
 pub mod fuzzing;
 mod http_api;

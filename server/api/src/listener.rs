@@ -1,6 +1,7 @@
 //! A port with gRPC over HTTP/2, and HTTP/1.1.
 
 use crate::authority::AuthorityRewriter;
+use crate::charged_response::{ChargedBody, charged};
 use crate::http_api;
 use crate::write_batching::Gathered;
 use http::{Request, Response, Version, header};
@@ -8,19 +9,19 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate_driver::{Handle, help_before_sleep};
-use quorate_front_end::connections::Connection;
+use quorate_front_end::connections::{Connection, Connections};
 use quorate_front_end::counters::Method;
 use quorate_front_end::etcd;
 use quorate_front_end::gate;
 use quorate_front_end::grpc::{self, Body, Status};
 use quorate_front_end::initial_root::StartBarrier;
 use quorate_front_end::options::{Port, ServerOptions};
-use quorate_front_end::response::{PendingResponse, refuse};
-use quorate_front_end::server::Server;
+use quorate_front_end::response::{PendingResponse, refuse, too_many};
+use quorate_front_end::server::{REQUEST_BYTES, Server};
 use quorate_front_end::tls::{Handshakes, PeerIdentity};
-use quorate_front_end::unread_input::{CONNECTION_WINDOW_LEN_BYTES, ClientBody};
+use quorate_front_end::unread_input::{ClientBody, FRAME_LEN_MAX_BYTES};
 use quorate_http::json_error;
-use quorate_redis_server::Threads;
+use quorate_redis_server::{Charge, Threads};
 use quorate_tls::{ClientListener, Incomplete, NewConnection};
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
@@ -34,11 +35,12 @@ use tokio_util::either::Either;
 const MAX_STREAMS: u32 = 1 << 16;
 /// How much of a call a client may send before the server reads it.
 const STREAM_WINDOW_LEN_BYTES: u32 = 2 << 20;
+/// The same for all calls of a connection.
+const CONNECTION_WINDOW_LEN_BYTES: u32 = 4 << 20;
 /// The longest path and headers of HTTP/1.1. They are in memory before anybody has logged in.
 const HEAD_LEN_MAX_BYTES: usize = 80 << 10;
 /// The same for HTTP/2, where each stream of a connection has its own.
 const HEADER_LIST_LEN_MAX_BYTES: u32 = 16 << 10;
-const FRAME_LEN_BYTES: u32 = 64 << 10;
 /// A silent connection gets a keepalive ping after this time, as in etcd.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 /// The connection is closed if the ping gets no response within this time.
@@ -90,7 +92,7 @@ async fn accept(
         Threads::start("clients", threads, help_before_sleep).map_err(ServeError::Threads)?;
     let mut tasks = JoinSet::new();
     let handshakes = options.tls.clone().map(|acceptor| Arc::new(Handshakes::new(acceptor)));
-    let server = Server::new(handle, options, &mut tasks);
+    let server = Server::new(handle, options);
     quorate_management::start(&server, &mut tasks);
 
     let permits = server.options.port_connections();
@@ -101,8 +103,7 @@ async fn accept(
             () = &mut shutdown => break,
             Some(_) = connections.join_next() => {}
             socket = listener.next() => {
-                let needs_login = server.default_keyspace().keyspace.local_view().auth().is_enabled();
-                if let Some(permit) = permits.enter(server.options.memory.accounts(), needs_login) {
+                if let Some(permit) = admit(&server, &permits) {
                     let served = connection(server.clone(), silent.clone(), handshakes.clone(), socket, permit);
                     connections.spawn_on(served, threads.next());
                 } else if server.options.port != Port::Metrics {
@@ -122,6 +123,18 @@ async fn accept(
         );
     }
     Ok(())
+}
+
+/// Counts a new connection. `None` if a limit refuses it.
+fn admit(server: &Server, permits: &Connections) -> Option<Connection> {
+    let accounts = server.options.memory.accounts();
+    // Monitoring has few connections, and must work when clients have all others.
+    if server.options.port != Port::Metrics && !permits.has_memory(accounts) {
+        return None;
+    }
+
+    let needs_login = server.default_keyspace().keyspace.local_view().auth().is_enabled();
+    permits.enter(accounts, needs_login)
 }
 
 async fn connection(
@@ -155,6 +168,8 @@ async fn connection(
     let (stream, peer) = match handshakes {
         None => (Either::Left(socket), PeerIdentity(None)),
         Some(handshakes) => {
+            permit.holder.charge_tls();
+
             // In a box, the state of the handshake does not stay a part of this task.
             let accept = Box::pin(async {
                 handshakes.accept(socket).await.map(|(stream, peer)| (Box::new(stream), peer))
@@ -229,7 +244,7 @@ fn builder(executor: CallExecutor) -> Builder<CallExecutor> {
         .initial_stream_window_size(STREAM_WINDOW_LEN_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_LEN_BYTES)
         .max_header_list_size(HEADER_LIST_LEN_MAX_BYTES)
-        .max_frame_size(FRAME_LEN_BYTES)
+        .max_frame_size(FRAME_LEN_MAX_BYTES)
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
     builder
@@ -242,21 +257,45 @@ struct ConnectionService {
 }
 
 impl hyper::service::Service<Request<Incoming>> for ConnectionService {
-    type Response = Response<Body>;
+    type Response = Response<ChargedBody>;
+    /// Errors are responses, too.
     type Error = Infallible;
-    type Future = Infallibly;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
 
-    fn call(&self, mut request: Request<Incoming>) -> Infallibly {
+    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
+        let mut charge = self.server.charge_arrival(request.headers());
         if self.peer.0.is_some() {
             request.extensions_mut().insert(self.peer.clone());
         }
         let request = request.map(|body| self.server.connection.unread.body(body));
         let server = self.server.clone();
-        let barrier = server.options.barrier.as_ref().filter(|barrier| barrier.is_closed());
-        Infallibly(match barrier.filter(|_| server.options.port != Port::Metrics).cloned() {
-            Some(barrier) => Box::pin(handle_later(server, barrier, request)),
-            None => handle(server, request),
+
+        // Requests begin in their tasks, so an earlier one can log in for those that came with it.
+        Box::pin(async move {
+            let response = begin(server, request, &mut charge).await;
+            Ok(charged(response, charge))
         })
+    }
+}
+
+/// Begins a request, if its client has memory for it.
+fn begin(
+    server: Arc<Server>,
+    request: Request<ClientBody>,
+    charge: &mut Charge,
+) -> PendingResponse {
+    if !charge.try_grow(REQUEST_BYTES) {
+        let response = match Method::of(request.uri().path()).filter(|_| is_grpc(&request)) {
+            Some(method) => too_many(&server, method),
+            None => http_api::too_many(&request),
+        };
+        return Box::pin(std::future::ready(response));
+    }
+
+    let barrier = server.options.barrier.as_ref().filter(|barrier| barrier.is_closed());
+    match barrier.filter(|_| server.options.port != Port::Metrics).cloned() {
+        Some(barrier) => Box::pin(handle_later(server, barrier, request)),
+        None => handle(server, request),
     }
 }
 
@@ -300,18 +339,4 @@ async fn handle_later(
 
 fn refused_grpc(why: String) -> PendingResponse {
     Box::pin(async move { refuse(&Status::unimplemented(why)) })
-}
-
-/// A response that cannot fail, because errors are responses, too.
-struct Infallibly(PendingResponse);
-
-impl Future for Infallibly {
-    type Output = Result<Response<Body>, Infallible>;
-
-    fn poll(
-        mut self: Pin<&mut Self>,
-        context: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Self::Output> {
-        self.0.as_mut().poll(context).map(Ok)
-    }
 }

@@ -8,7 +8,6 @@
 
 use crate::options::ServerOptions;
 use crate::tls::PeerIdentity;
-use quorate_redis_server::Charge;
 use quorate_types::Lock;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -89,15 +88,6 @@ impl Bound {
 pub(crate) struct Open {
     client: Arc<Client>,
     is_stream: bool,
-    _charge: Option<Charge>,
-}
-
-impl Open {
-    /// The same call with its memory.
-    pub(crate) fn with(mut self, charge: Charge) -> Open {
-        self._charge = Some(charge);
-        self
-    }
 }
 
 impl Client {
@@ -112,7 +102,7 @@ impl Client {
 
     /// Starts a call; `None` if too many are open.
     pub(crate) fn open_call(self: &Arc<Self>) -> Option<Open> {
-        self.calls.take().then(|| Open { client: self.clone(), is_stream: false, _charge: None })
+        self.calls.take().then(|| Open { client: self.clone(), is_stream: false })
     }
 
     /// Whether a call is open. Streams do not count.
@@ -122,7 +112,7 @@ impl Client {
 
     /// Starts a stream; `None` if too many are open.
     pub(crate) fn open_stream(self: &Arc<Self>) -> Option<Open> {
-        self.streams.take().then(|| Open { client: self.clone(), is_stream: true, _charge: None })
+        self.streams.take().then(|| Open { client: self.clone(), is_stream: true })
     }
 
     /// Adds a watcher; false if there are too many.

@@ -12,7 +12,7 @@ use crate::flag::Flag;
 use crate::observe::slow_log::Limit;
 use crate::unread_input::UnreadInput;
 use quorate_driver::ConnectionPermits;
-use quorate_redis_server::{Accounts, Holder, Owner, PortKind};
+use quorate_redis_server::{Accounts, ConnectionLimit, Holder, Owner, PortKind};
 use quorate_tls::Incomplete;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -109,6 +109,15 @@ impl Connections {
         None
     }
 
+    /// Checks that the pool has memory for another connection. False is logged.
+    pub fn has_memory(&self, accounts: &Accounts) -> bool {
+        let Err(limit) = accounts.make_room(PortKind::Http) else { return true };
+        if let Some(suppressed) = self.0.warnings.take() {
+            tracing::warn!(suppressed, "refused a client connection: {limit}");
+        }
+        false
+    }
+
     pub fn open(&self) -> usize {
         self.0.open.load(Ordering::Relaxed)
     }
@@ -125,7 +134,7 @@ impl Connections {
 impl Connection {
     /// For calls without a connection.
     pub fn none() -> Self {
-        Connections::new(1).enter(&Accounts::new(0), false).expect("the limit allows one")
+        Connections::new(1).enter(&Accounts::new(1 << 30), false).expect("the limit allows one")
     }
 
     /// Closes the connection, because its client does not read and others need the memory.
@@ -143,11 +152,8 @@ impl Connection {
     }
 
     /// As [`Holder::assign`].
-    pub(crate) fn assign(&self, owner: Owner<'_>) -> bool {
-        let is_assigned = self.holder.assign(owner, self.shared.max);
-        // What has arrived before the login counts from now on.
-        self.unread.received(0);
-        is_assigned
+    pub(crate) fn assign(&self, owner: Owner<'_>) -> Result<(), ConnectionLimit> {
+        self.holder.assign(owner, self.shared.max)
     }
 
     /// Raised when the connection must be closed.
@@ -177,16 +183,16 @@ mod tests {
     fn a_closed_connection_frees_its_slot() {
         let connections = Connections::new(2);
         let permits = [
-            connections.enter(&Accounts::new(0), false),
-            connections.enter(&Accounts::new(0), false),
+            connections.enter(&Accounts::new(1 << 30), false),
+            connections.enter(&Accounts::new(1 << 30), false),
         ];
         assert!(
             permits.iter().all(Option::is_some)
-                && connections.enter(&Accounts::new(0), false).is_none()
+                && connections.enter(&Accounts::new(1 << 30), false).is_none()
         );
         assert_eq!(connections.open(), 2);
         drop(permits);
-        assert!(connections.enter(&Accounts::new(0), false).is_some());
+        assert!(connections.enter(&Accounts::new(1 << 30), false).is_some());
         assert_eq!(connections.open(), 0);
     }
 }

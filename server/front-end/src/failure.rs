@@ -209,6 +209,7 @@ fn cause_of_command(failure: CommandFailure) -> Cause {
         CommandFailure::DiskAlmostFull => Disk,
         CommandFailure::OverQuota(_) => TrafficQuota,
         CommandFailure::TooManyArguments => Quota,
+        CommandFailure::NoMemory => Memory,
         CommandFailure::KeyspaceReplaced => NoKeyspace,
         CommandFailure::StalenessUnknown => Client,
     })

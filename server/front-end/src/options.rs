@@ -22,10 +22,8 @@ pub const COMPATIBILITY_LEVEL: &str = "3.6.0";
 const RECEIVE_SLACK_LEN_BYTES: usize = 512 << 10;
 /// The maximum memory of a client's JSON or TOML when it is parsed.
 pub(crate) const PARSED_LEN_MAX_BYTES: usize = 64 << 20;
-/// The bounds of the memory for one etcd request. No client accepts a response above 2 GiB, which
-/// needs twice that.
-const REQUEST_MEMORY_BYTES: (u64, u64) = (128 << 20, 4 << 30);
-const BUDGET_MIN_BYTES: usize = 16 << 20;
+/// No client accepts a response above 2 GiB, which needs twice that.
+const REQUEST_MEMORY_MAX_BYTES: u64 = 4 << 30;
 /// A metrics port has its own limit, so that monitoring works even if clients use all other
 /// connections.
 const METRICS_CONNECTIONS_MAX: usize = 64;
@@ -72,17 +70,8 @@ pub struct ServerOptions {
     pub max_request_len_bytes: usize,
     /// The maximum number of comparisons, and of operations in each branch of a transaction.
     pub txn_operations_max: usize,
-    /// The memory for responses to large reads, until their clients have read them. Further reads
-    /// wait.
-    pub read_budget_len_bytes: usize,
-    /// The memory for all other responses, and as much each for the messages of streams and for
-    /// large responses of services.
-    pub response_budget_len_bytes: usize,
-    /// The memory for requests that do not arrive at once, until they have their response, and as
-    /// much for requests that are large when they are decoded. Further ones wait.
-    pub request_budget_len_bytes: usize,
-    /// The memory for writes in progress, with [`WRITE_OVERHEAD_LEN_BYTES`] added to each. Further
-    /// writes wait.
+    /// The size of the writes in progress, with [`WRITE_OVERHEAD_LEN_BYTES`] added to each. Further
+    /// writes take turns, so that a client waits for few writes of others.
     pub write_budget_len_bytes: usize,
     /// The limit on client connections, which the ports of a process share, except for metrics
     /// ports.
@@ -102,8 +91,7 @@ pub struct ServerOptions {
     pub client_streams_max: usize,
     /// The maximum number of watchers of a client.
     pub client_watchers_max: usize,
-    /// The memory limit of the process. Beyond it, leaderboard commands that need more memory are
-    /// rejected.
+    /// The memory limit of the process, and its pool. The ports of a node share them.
     pub memory: Memory,
     /// Drives the sagas of the node. Its ports share it; without it, the HTTP API has none.
     pub sagas: Option<Sagas>,
@@ -139,9 +127,6 @@ impl Default for ServerOptions {
             advertise_client_urls: Vec::new(),
             max_request_len_bytes: 3 << 19,
             txn_operations_max: 128,
-            read_budget_len_bytes: 256 << 20,
-            response_budget_len_bytes: 64 << 20,
-            request_budget_len_bytes: 64 << 20,
             write_budget_len_bytes: 32 << 20,
             connections: Connections::default(),
             metrics_connections: Connections::new(METRICS_CONNECTIONS_MAX),
@@ -169,22 +154,6 @@ impl Default for ServerOptions {
 }
 
 impl ServerOptions {
-    /// Sets the memory limit, and reduces the budgets on a small node.
-    pub fn set_memory(&mut self, memory: Memory) {
-        let max_bytes =
-            usize::try_from(memory.max()).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
-        let budgets = [
-            (&mut self.read_budget_len_bytes, 4),
-            (&mut self.response_budget_len_bytes, 16),
-            (&mut self.request_budget_len_bytes, 16),
-            (&mut self.write_budget_len_bytes, 16),
-        ];
-        for (len_bytes, share) in budgets {
-            *len_bytes = (max_bytes / share).max(BUDGET_MIN_BYTES).min(*len_bytes);
-        }
-        self.memory = memory;
-    }
-
     /// The limit on connections to this port.
     pub fn port_connections(&self) -> Connections {
         match self.port {
@@ -193,13 +162,9 @@ impl ServerOptions {
         }
     }
 
-    /// The most memory that one etcd request may need on this node: a third of the memory limit,
-    /// within bounds.
+    /// The most memory that one etcd request may need on this node.
     pub(crate) fn request_memory_max_bytes(&self) -> u64 {
-        let (least, most) = REQUEST_MEMORY_BYTES;
-        Some(self.memory.max())
-            .filter(|max| *max > 0)
-            .map_or(most, |max| (max / 3).clamp(least, most))
+        (self.memory.pool().request_max_bytes() as u64).min(REQUEST_MEMORY_MAX_BYTES)
     }
 
     /// The maximum size of a message.

@@ -1,7 +1,7 @@
 //! The state that all connections of a front end share.
 
 use crate::access::{Tokens, rights};
-use crate::budget::{Budget, Inbox, Outbox, Requests};
+use crate::budget::{Inbox, Outbox, Stages};
 use crate::client::{Client, ClientId, Clients, Origin};
 use crate::connections::Connection;
 use crate::flag::Flag;
@@ -25,7 +25,7 @@ use quorate_kv::{Command, Envelope};
 use quorate_membership::ClusterVersion;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
 use quorate_node::{RefusalCause, ShardStatus};
-use quorate_redis_server::{Charge, Owner, run_fairly};
+use quorate_redis_server::{Charge, Owner, Purpose, run_fairly};
 use quorate_tls::ClientAddress;
 use quorate_types::{Lock, LogIndex, Term};
 use std::collections::BTreeMap;
@@ -33,12 +33,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Semaphore, watch};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::AbortHandle;
 
 /// Maximum number of concurrent backups. Further ones are rejected.
 const SNAPSHOTS_MAX: usize = 2;
-/// The memory of the tasks and buffers of a request, and of each header without its text.
-pub(crate) const REQUEST_BYTES: usize = 12 << 10;
+/// The memory of the tasks and buffers of an open request.
+pub const REQUEST_BYTES: usize = 10 << 10;
+/// The memory of a request that has only arrived or was refused, and of each header without its
+/// text.
+const ARRIVED_BYTES: usize = 2 << 10;
 const HEADER_BYTES: usize = 128;
 
 /// Each connection has a copy with its own client.
@@ -47,20 +50,8 @@ pub struct Server {
     pub handle: Handle,
     pub options: Arc<ServerOptions>,
     pub counters: Arc<Counters>,
-    /// Memory for large reads.
-    pub reads: Budget,
-    /// Memory for other single responses.
-    pub responses: Budget,
-    /// Memory for the messages of streams.
-    messages: Budget,
-    /// Memory for requests that do not arrive at once.
-    requests: Requests,
-    /// Memory for requests that are large when they are decoded.
-    pub decoded: Budget,
-    /// Memory for large responses of services.
-    pub records: Budget,
-    /// Memory for writes in progress.
-    pub writes: Budget,
+    /// Where requests wait for memory.
+    pub stages: Stages,
     /// The client. Before there is a connection, this is a placeholder.
     pub client: Arc<Client>,
     clients: Arc<Clients>,
@@ -121,19 +112,12 @@ impl Drop for AlarmGuard<'_> {
 }
 
 impl Server {
-    /// A front end of `handle`'s node. `tasks` gets its background tasks.
-    pub fn new(handle: Handle, options: ServerOptions, tasks: &mut JoinSet<()>) -> Arc<Self> {
+    /// A front end of `handle`'s node.
+    pub fn new(handle: Handle, options: ServerOptions) -> Arc<Self> {
         let default = Arc::new(Served::new(handle.default_keyspace(), handle.timing()));
         let keyspaces = BTreeMap::from([(DEFAULT_KEYSPACE.to_owned(), default.clone())]);
 
-        let reads = Budget::new(options.read_budget_len_bytes);
-        let responses = Budget::with_minimum(options.response_budget_len_bytes);
-        let messages = Budget::new(options.response_budget_len_bytes);
-        let writes = Budget::new(options.write_budget_len_bytes);
-        let requests = Requests::new(options.request_budget_len_bytes);
-        let decoded = Budget::new(options.request_budget_len_bytes);
-        let records = Budget::new(options.response_budget_len_bytes);
-
+        let stages = Stages::new(options.memory.accounts(), options.write_budget_len_bytes);
         let snapshots = Arc::new(Semaphore::new(SNAPSHOTS_MAX));
         let stopping = watch::Sender::new(false);
         let counters = options.counters.clone();
@@ -146,19 +130,12 @@ impl Server {
         let passwords = Arc::new(Passwords::new(options.auth.bcrypt_cost));
         let command_keys = Arc::new(CommandKeys::new(&handle));
         let redis = RedisStore::new(&handle, options.auth.bcrypt_cost);
-        tasks.spawn(redis.clone().measure_for_caches(options.memory.clone()));
 
         Arc::new(Server {
             handle,
             options: Arc::new(options),
             counters,
-            reads,
-            responses,
-            messages,
-            requests,
-            decoded,
-            records,
-            writes,
+            stages,
             client_address: None,
             client,
             clients,
@@ -200,22 +177,22 @@ impl Server {
         ClientId { origin, ..self.client.id }
     }
 
-    /// Counts the memory of an open request or stream. `None` if its client has too many.
+    /// Counts the memory of a request that has arrived. It needs [`REQUEST_BYTES`] more to begin.
     #[must_use]
-    pub fn charge_request(&self, headers: &HeaderMap) -> Option<Charge> {
+    pub fn charge_arrival(&self, headers: &HeaderMap) -> Charge {
         let header_bytes: usize = headers
             .iter()
             .map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len())
             .sum();
-        self.connection.holder.try_charge(REQUEST_BYTES + header_bytes)
+        self.connection.holder.charge_for(Purpose::Messages, ARRIVED_BYTES + header_bytes)
     }
 
     /// The connection belongs to this user from now on. Returns the id of its account.
     pub(crate) fn assign(&self, user: &str) -> Result<Option<u64>, CallError> {
-        if !self.connection.assign(Owner::User(user)) {
+        if let Err(limit) = self.connection.assign(Owner::User(user)) {
             outcome::record_refused_user(&self.handle, user);
-            let text = "this user has its share of the connections of this node: close some";
-            return Err(CallError::resource_exhausted(text).caused_by(RefusalCause::Connections));
+            return Err(CallError::resource_exhausted(limit.to_string())
+                .caused_by(RefusalCause::Connections));
         }
         Ok(self.connection.holder.user_id())
     }
@@ -232,20 +209,9 @@ impl Server {
         )
     }
 
-    /// The memory of requests and unread responses, by purpose.
-    pub fn held_len_bytes(&self) -> [(&'static str, u64); 5] {
-        [
-            ("reads", self.reads.held_len_bytes()),
-            ("responses", self.responses.held_len_bytes() + self.records.held_len_bytes()),
-            ("streams", self.messages.held_len_bytes()),
-            ("requests", self.requests.held_len_bytes() + self.decoded.held_len_bytes()),
-            ("writes", self.writes.held_len_bytes()),
-        ]
-    }
-
     /// The memory budget for streams to this client.
     pub(crate) fn outbox(&self) -> Outbox {
-        self.messages.outbox(self.client_id(), self.connection.clone())
+        self.stages.streams.outbox(self.client_id(), self.connection.clone())
     }
 
     /// The maximum length of a message for this method.
@@ -255,7 +221,7 @@ impl Server {
 
     /// The memory budget for requests of this client.
     pub fn inbox(&self) -> Inbox {
-        self.requests.inbox(self.client_id(), self.connection.clone())
+        self.stages.requests.inbox(self.client_id(), self.connection.clone())
     }
 
     /// The keyspace of requests that do not select one.

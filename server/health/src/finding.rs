@@ -44,6 +44,7 @@ quorate_types::named! {
         ReplicaDamaged = "replica-damaged",
         NoGoodCopy = "no-good-copy",
         MemoryAlmostFull = "memory-almost-full",
+        MemoryUnaccounted = "memory-unaccounted",
         MemoryFull = "memory-full",
         QuotaAlmostUsed = "quota-almost-used",
         QuotaUsed = "quota-used",

@@ -62,7 +62,7 @@ impl Growth {
             own.into_iter().chain(all).min()
         });
 
-        let used_bytes = memory.resident_bytes.unwrap_or(0).saturating_sub(evictable_bytes);
+        let used_bytes = memory.counted_bytes().saturating_sub(evictable_bytes);
         let room_bytes = memory.max_bytes.and_then(|max| max.checked_sub(used_bytes));
         self.memory_full_in_s = room_bytes
             .and_then(|room_bytes| self.full_in_s(room_bytes, 0, |sample| sample.memory_bytes));

@@ -181,6 +181,14 @@ pub struct DeletedReplica {
     pub len_bytes: u64,
 }
 
+impl MemoryStatus {
+    /// The memory that counts for `maxmemory`, in bytes.
+    #[must_use]
+    pub fn counted_bytes(&self) -> u64 {
+        self.footprint_bytes.or(self.resident_bytes).unwrap_or(0)
+    }
+}
+
 impl NodeStatus {
     /// Whether one of its replicas pauses, because the node is full.
     pub(crate) fn is_paused(&self) -> bool {
@@ -495,6 +503,10 @@ pub struct DiskStatus {
 #[serde(default)]
 pub struct MemoryStatus {
     pub resident_bytes: Option<u64>,
+    /// The part of that which is due to the data. This counts for `maxmemory`.
+    pub footprint_bytes: Option<u64>,
+    /// Whether the process was far above `maxmemory` in the last minute, although its data fitted.
+    pub was_unaccounted: bool,
     /// What the machine or the container allows.
     pub limit_bytes: Option<u64>,
     /// The node's `maxmemory`.
@@ -507,9 +519,15 @@ pub struct MemoryStatus {
     pub data_bytes: u64,
     /// The newest log entries, the write buffers and the block cache.
     pub storage_bytes: u64,
-    /// Long requests and responses of etcd and HTTP clients.
-    pub request_bytes: u64,
-    /// Connections, streams, subscriptions and unread replies.
+    /// The pages of the program and its libraries.
+    pub program_bytes: Option<u64>,
+    /// The size of a keyspace that a conversion or restore can still copy to this node.
+    pub copy_room_bytes: u64,
+    /// The size of the pool, from which clients and work get their memory.
+    pub pool_bytes: u64,
+    /// What commands, scripts and bulk work have reserved of it.
+    pub work_bytes: u64,
+    /// What connections, requests, streams and unread responses hold of it.
     pub client_bytes: u64,
     /// The ten users with the largest parts of that.
     pub users: Vec<UserUsage>,

@@ -7,7 +7,7 @@ use crate::connected::Connected;
 use std::sync::Arc;
 
 /// Smaller changes are not counted.
-const STEP_LEN_BYTES: usize = 16 << 10;
+const STEP_LEN_BYTES: usize = 4 << 10;
 
 /// A part of the memory of one connection, which is released when this is dropped.
 pub(crate) struct MemoryGuard {

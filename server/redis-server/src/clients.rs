@@ -217,8 +217,9 @@ mod tests {
     fn silent_connections_are_evicted() {
         let clients = Arc::new(Clients::default());
         let address = ClientAddress::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));
-        let enter =
-            |now| clients.enter(address.clone(), address.clone(), 2, now, &crate::Accounts::new(0));
+        let enter = |now| {
+            clients.enter(address.clone(), address.clone(), 2, now, &crate::Accounts::new(1 << 30))
+        };
         let soon = Instant::now();
         let later = Instant::now() + SILENCE + Duration::from_secs(1);
         let speaking = enter(soon).expect("below the limit");

@@ -29,6 +29,8 @@ pub enum CommandFailure {
     OverQuota(OverQuota),
     /// The requests of this user need more than its share of the memory. Nothing was done.
     TooManyArguments,
+    /// The node has had no memory for the copies of a large write. Nothing was done.
+    NoMemory,
     /// The keyspace was deleted during the command. Nothing was done.
     KeyspaceReplaced,
     /// The user may not use this keyspace, or it does not exist. Nothing was done.
@@ -114,6 +116,9 @@ impl fmt::Display for CommandFailure {
                 return write!(f, "NOPERM this user has no permissions to run the '{command}' command");
             }
             CommandFailure::OverQuota(quota) => return write!(f, "QUOTA {quota}"),
+            CommandFailure::NoMemory => {
+                "OOM nothing was done: the node has no memory for such a large write at the moment: try again"
+            }
             CommandFailure::TooManyArguments => {
                 "OOM nothing was done: this user has no memory left for so many arguments: send fewer at once"
             }

@@ -1,6 +1,6 @@
 //! A port: accepts connections and assigns each one to a thread.
 
-use crate::accounts::Owner;
+use crate::accounts::{Owner, PortKind};
 use crate::config::Config;
 use crate::connection::{Connection, forget_tracked_keys};
 use crate::outages::{self, Outages};
@@ -79,7 +79,6 @@ pub async fn serve<S: Store>(
             _ = rounds.tick() => {
                 port.clients.measure(last_round.elapsed());
                 last_round = Instant::now();
-                port.config.memory.poll(last_round, || store.usage());
                 if let Some(timeout) = port.changeable.idle_timeout() {
                     port.clients.close_silent(timeout);
                 }
@@ -149,6 +148,16 @@ fn admit<S: Store>(
     store: &S,
     threads: &Threads,
 ) -> io::Result<()> {
+    let refuse = |reply: &str| {
+        store.on_too_many_clients();
+        // This short message fits into the socket's buffer, or is lost.
+        let _ = new.socket.send(reply.as_bytes());
+        Ok(())
+    };
+    if let Err(limit) = port.config.memory.accounts().make_room(PortKind::Redis) {
+        return refuse(&format!("-ERR max number of clients reached: {limit}\r\n"));
+    }
+
     let clients_max = port.changeable.clients_max.load(Ordering::Relaxed);
     let Some(entry) = port.clients.enter(
         new.address.clone(),
@@ -157,10 +166,7 @@ fn admit<S: Store>(
         Instant::now(),
         port.config.memory.accounts(),
     ) else {
-        store.on_too_many_clients();
-        // This short message fits into the socket's buffer, or is lost.
-        let _ = new.socket.send(b"-ERR max number of clients reached\r\n");
-        return Ok(());
+        return refuse("-ERR max number of clients reached\r\n");
     };
 
     if let Some(time) = port.changeable.keepalive().filter(|_| new.is_tcp()) {
@@ -174,7 +180,7 @@ fn admit<S: Store>(
     let state = ConnectionState::new(port.clone(), entry, store.databases());
     let store = store.clone();
     if store.needs_login() {
-        connected.holder.assign(Owner::Anonymous, clients_max);
+        connected.holder.assign(Owner::Anonymous, clients_max).expect("only users have a share");
     }
 
     // The memory of the handshake is freed when it ends.
@@ -213,6 +219,7 @@ async fn open<S: Store>(
     let Some(acceptor) = acceptor else {
         return Ok(Box::pin(Box::new(Connection::new(stream, store, client, state)).serve()));
     };
+    connected.holder.charge_tls();
     let Accepted { stream, peer } = acceptor.accept(stream, HANDSHAKE_TIMEOUT).await?;
     stream.get_ref().0.acknowledge();
     client.certificate_name =

@@ -1,102 +1,93 @@
-//! Checks whether this node has memory for the writes of its own clients.
+//! The memory of this process: its limit, its last measurement, and its [pool](Pool).
 //!
-//! A store that never evicts keys must reject writes before the system kills the process for its
-//! memory use. This would hit all replicas, because they have the same data. Redis' setting for
-//! this is `maxmemory`. From time to time, one of the connections measures the memory of the
-//! process, and all use this value.
+//! The node measures the process and its data ten times a second, and passes the [`Footprint`]
+//! here. The size of the pool, the share of the caches (see [`CacheBudget`]), and whether the node
+//! is full follow from it. Requests only read these results.
 //!
-//! The process keeps the memory of deleted data, and uses it for new data. So after deletions,
-//! writes are accepted until the data is as large again as when the limit was reached.
-//!
-//! This is the last guard. Before it acts, the room of all replicas decides whether a shard grows
-//! (ADR 74).
-//!
-//! Caches evict keys instead of rejecting writes, also to free memory for other keyspaces (see
-//! [`CacheBudget`]).
+//! Source: ADR 75.
 
 use crate::accounts::Accounts;
+use crate::pool::{Pool, Purpose};
 use quorate_os::{Process, available_memory_bytes};
 use quorate_redis_data::{
-    CacheBudget, CacheShare, MemoryMeter, ProcessMemory, Reservations, ShardUsage,
+    CacheBudget, CacheShare, Footprint, MemoryMeter, ProcessMemory, ShardUsage,
 };
 use quorate_types::Lock;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
-/// New data does not fit everywhere where data was deleted. If the process has grown by this share
-/// meanwhile, it is full.
-const GROWTH_SHARE: u64 = 8;
 /// After this time, the measurements of all nodes show what a request has added to a shard.
 const GROWTH_PERIOD: Duration = Duration::from_secs(1);
-
+/// For this time after the last guard has acted, health says so.
+const GUARD_REPORTED_FOR: Duration = Duration::from_secs(60);
+/// Commands and scripts may always use this much together, so that clients can find and delete keys
+/// while the pool is full.
+const WORK_MIN_BYTES: usize = 4 << 20;
+/// How often the allocator must return its free memory, while the process is above its limit.
+const RETURN_INTERVAL: Duration = Duration::from_millis(20);
+/// The same below the limit. By itself, the allocator does it only while it is in use.
+const IDLE_RETURN_INTERVAL: Duration = Duration::from_secs(2);
+/// How often waiting work looks for memory.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+/// After this time, work needs only memory of the process. So clients cannot stop it by holding the
+/// pool.
+const POOL_TIMEOUT: Duration = Duration::from_secs(1);
+/// After this time, it gives up.
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many deleted values or databases can wait to be freed.
 const GARBAGE_MAX: usize = 4;
-/// The data may always use the limit divided by this, less what an empty node needs. If the process
-/// is too large with so little data, the requests of some clients are the cause. Refusing the
-/// writes of all others would free nothing.
-const DATA_MIN_SHARE: u64 = 3;
-const EMPTY_NODE_BYTES: u64 = 48 << 20;
 
-/// Memory in use, in bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Usage {
-    /// By the process.
-    resident: u64,
-    /// By the data.
-    data: u64,
-    /// By the data that caches can evict.
-    evictable: u64,
-}
-
-impl Usage {
-    /// Whether there is no memory for more data. `at_limit` is the usage when the limit was
-    /// reached, until it is below the limit again.
-    fn is_full(self, max: u64, at_limit: &mut Option<Usage>) -> bool {
-        if max == 0 || self.resident <= max || self.data + EMPTY_NODE_BYTES < max / DATA_MIN_SHARE {
-            *at_limit = None;
-            return false;
-        }
-        let known = at_limit.get_or_insert(self);
-        let has_grown = self.resident > known.resident + known.resident / GROWTH_SHARE;
-        // Far beyond the limit, caches must free memory first.
-        let evictable = if self.resident > max + max / GROWTH_SHARE { 0 } else { self.evictable };
-        // After the limit was lowered, the data alone can be above it.
-        let is_full = self.data - evictable >= known.data.min(max) || has_grown;
-        if is_full {
-            *known = self;
-        }
-        is_full
-    }
-}
-
-/// The memory limit of the process. Clones share it, so all ports have the same limit.
+/// The memory of the process. Clones share it, so all ports have the same limit and pool.
 #[derive(Clone, Debug)]
 pub struct Memory(Arc<Inner>);
 
+/// Sizes are in bytes.
 #[derive(Debug)]
 struct Inner {
     accounts: Arc<Accounts>,
-    since: Instant,
-    /// In bytes; 0 means no limit.
+    /// Whether the size of the pool ignores all measurements.
+    has_fixed_pool: bool,
+    /// 0 means no limit.
     max: AtomicU64,
-    /// The value of [`MemoryMeter::allowance_bytes`].
-    allowance_bytes: AtomicU64,
+    /// The size of the process at the last measurement.
+    used: AtomicU64,
+    /// The value of [`Footprint::headroom_bytes`] at the last measurement.
+    headroom_bytes: AtomicU64,
     is_full: AtomicBool,
-    /// Whether it was logged that caches shrink.
-    has_shrunk: AtomicBool,
     /// A [`CacheShare`].
     cache_share: AtomicU32,
-    at_limit: Mutex<(Option<Usage>, CacheBudget)>,
-    /// The time of the next measurement, in milliseconds.
-    due_ms: AtomicU64,
-    /// The memory of the process at the last measurement, in bytes.
-    used: AtomicU64,
-    /// The value of [`Reservations::running`].
-    running: AtomicU64,
-    /// The value of [`Reservations::grown`], and since when it is counted.
-    grown: Mutex<(u64, Instant)>,
+    state: Mutex<Measured>,
+}
+
+#[derive(Debug)]
+struct Measured {
+    footprint: Footprint,
+    caches: CacheBudget,
+    /// Whether it was logged that caches shrink.
+    has_shrunk: bool,
+    /// When the last guard has last acted.
+    guarded_at: Option<Instant>,
+    /// When the allocator has last returned its free memory.
+    returned_at: Instant,
+    /// New data before and after the last footprint. It may not show either.
+    unmeasured_bytes: [u64; 2],
+    /// New data that other nodes may not have measured, and since when it is counted.
+    grown: (u64, Instant),
+}
+
+/// A part of the pool for work. It is returned when this is dropped.
+#[derive(Debug)]
+pub struct Reserved {
+    memory: Memory,
+    len_bytes: u64,
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.memory.release(self.len_bytes);
+    }
 }
 
 impl Default for Memory {
@@ -107,39 +98,61 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// The interval of the measurements.
-    pub const INTERVAL: Duration = Duration::from_millis(100);
-
     /// A limit in bytes; 0 means no limit.
     #[must_use]
     pub fn new(max: u64) -> Memory {
-        let accounts = Accounts::new(max);
-        let max = AtomicU64::new(max);
-        let is_full = AtomicBool::new(false);
-        let due_ms = AtomicU64::new(0);
-        let cache_share = AtomicU32::new(CacheShare::FULL.0);
-        let at_limit = Mutex::default();
+        let memory = Memory::of(Accounts::new(0), false);
+        memory.set_max(max);
+        memory
+    }
+
+    /// No limit, and a pool of this size in bytes. This is for tests, which share their process.
+    #[must_use]
+    pub fn with_pool(len_bytes: usize) -> Memory {
+        Memory::of(Accounts::new(len_bytes), true)
+    }
+
+    fn of(accounts: Arc<Accounts>, has_fixed_pool: bool) -> Memory {
+        let state = Measured {
+            footprint: Footprint {
+                available_bytes: available_memory_bytes(),
+                ..Footprint::default()
+            },
+            caches: CacheBudget::default(),
+            has_shrunk: false,
+            guarded_at: None,
+            returned_at: Instant::now(),
+            unmeasured_bytes: [0; 2],
+            grown: (0, Instant::now()),
+        };
         Memory(Arc::new(Inner {
             accounts,
-            since: Instant::now(),
-            max,
-            allowance_bytes: AtomicU64::new(0),
-            is_full,
-            has_shrunk: AtomicBool::new(false),
-            cache_share,
-            at_limit,
-            due_ms,
+            has_fixed_pool,
+            max: AtomicU64::new(0),
             used: AtomicU64::new(0),
-            running: AtomicU64::new(0),
-            grown: Mutex::new((0, Instant::now())),
+            headroom_bytes: AtomicU64::new(u64::MAX),
+            is_full: AtomicBool::new(false),
+            cache_share: AtomicU32::new(CacheShare::FULL.0),
+            state: Mutex::new(state),
         }))
     }
 
-    /// Whether the process uses more than it may, and caches cannot free enough. Only they accept
-    /// more data then.
+    /// Whether only caches can take more data on this node.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.0.is_full.load(Ordering::Relaxed)
+        self.0.is_full.load(Relaxed)
+    }
+
+    /// Whether the process was too large within the last minute, although its data fitted.
+    #[must_use]
+    pub fn was_unexplained(&self) -> bool {
+        self.0.state.hold().guarded_at.is_some_and(|at| at.elapsed() < GUARD_REPORTED_FOR)
+    }
+
+    /// The part of the process that is due to its data, in bytes; `None` without a limit.
+    #[must_use]
+    pub fn footprint_bytes(&self) -> Option<u64> {
+        (self.max() > 0).then(|| self.0.state.hold().footprint.len_bytes)
     }
 
     /// What the clients of all ports hold.
@@ -148,36 +161,208 @@ impl Memory {
         &self.0.accounts
     }
 
+    #[must_use]
+    pub fn pool(&self) -> &Pool {
+        self.0.accounts.pool()
+    }
+
     /// The limit in bytes; 0 means no limit.
     #[must_use]
     pub fn max(&self) -> u64 {
-        self.0.max.load(Ordering::Relaxed)
+        self.0.max.load(Relaxed)
     }
 
-    /// It applies with the next [`Memory::poll`], which is due at once.
+    /// Takes this many bytes from the pool, if they are free.
+    #[must_use]
+    pub fn try_reserve(&self, len_bytes: usize) -> Option<Reserved> {
+        let len_bytes = len_bytes as u64;
+        self.reserve(len_bytes).then(|| Reserved { memory: self.clone(), len_bytes })
+    }
+
+    /// Waits until the pool has this many bytes, but at most a third of its size, and takes them.
+    /// `None` if that takes more than 10 s.
+    pub async fn reserve_later(&self, len_bytes: usize) -> Option<Reserved> {
+        let started = tokio::time::Instant::now();
+        while started.elapsed() < RESERVE_TIMEOUT {
+            let len_bytes = len_bytes.min(self.pool().len_bytes() / 3);
+            if let Some(reserved) = self.try_reserve(len_bytes) {
+                return Some(reserved);
+            }
+
+            let is_due = started.elapsed() >= POOL_TIMEOUT;
+            let overdraw = |_, work_bytes| {
+                (is_due && work_bytes + len_bytes <= self.overdraft_bytes()).then_some(len_bytes)
+            };
+            if self.pool().take_for_work(overdraw).is_some() {
+                return Some(Reserved { memory: self.clone(), len_bytes: len_bytes as u64 });
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        None
+    }
+
+    /// How much work may hold, although clients have the pool.
+    fn overdraft_bytes(&self) -> usize {
+        self.usable(self.pool().request_max_bytes())
+    }
+
+    /// Changes the limit. It applies at once.
     pub(crate) fn set_max(&self, max: u64) {
-        self.0.max.store(max, Ordering::Relaxed);
-        self.set_allowance(0);
-        self.0.accounts.set_memory_limit(max);
-        self.0.due_ms.store(0, Ordering::Relaxed);
+        let has_footprint = self.0.max.swap(max, Relaxed) > 0;
+        let process = self.measure_process();
+
+        let state = &mut *self.0.state.hold();
+        if !has_footprint {
+            state.footprint.len_bytes = process.used;
+        }
+        state.footprint.allowance_bytes = 0;
+        self.decide(state, process);
     }
 
-    /// Measures again if it is time. Then `shards` returns the size of the data.
-    pub fn poll(&self, now: Instant, shards: impl FnOnce() -> Vec<ShardUsage>) {
-        let Inner { since, due_ms: due, .. } = &*self.0;
-        let now_ms = now.duration_since(*since).as_millis() as u64;
-        let due_ms = due.load(Ordering::Relaxed);
-        let next_ms = now_ms + Memory::INTERVAL.as_millis() as u64;
-        let is_mine = now_ms >= due_ms
-            && due.compare_exchange(due_ms, next_ms, Ordering::Relaxed, Ordering::Relaxed).is_ok();
-        if is_mine {
-            self.decide(self.measure().unwrap_or(ProcessMemory { max: 0, used: 0 }), &shards());
+    fn measure_process(&self) -> ProcessMemory {
+        let mut process = self.read_process();
+        if self.is_return_due(process) {
+            return_free_memory();
+            process = self.read_process();
+        }
+
+        if !self.0.has_fixed_pool {
+            let headroom_bytes = self.0.state.hold().footprint.headroom_bytes(process);
+            self.0.headroom_bytes.store(headroom_bytes, Relaxed);
+        }
+        process
+    }
+
+    fn read_process(&self) -> ProcessMemory {
+        if let Ok(memory) = Process::current().memory() {
+            self.0.used.store(memory.resident_bytes, Relaxed);
+        }
+        self.last_process()
+    }
+
+    /// The allocator keeps freed memory for a second. Large values can fill the machine meanwhile.
+    /// Below the limit, using it again is faster.
+    fn is_return_due(&self, process: ProcessMemory) -> bool {
+        let is_above = process.max > 0 && process.used > process.max;
+        let interval = if is_above { RETURN_INTERVAL } else { IDLE_RETURN_INTERVAL };
+
+        let returned_at = &mut self.0.state.hold().returned_at;
+        let is_due = returned_at.elapsed() >= interval;
+        if is_due {
+            *returned_at = Instant::now();
+        }
+        is_due
+    }
+
+    fn last_process(&self) -> ProcessMemory {
+        ProcessMemory { max: self.max(), used: self.0.used.load(Relaxed) }
+    }
+
+    /// Decides whether the node is full, and how large the pool is.
+    fn decide(&self, state: &mut Measured, process: ProcessMemory) {
+        let footprint = state.footprint;
+        let is_unexplained = footprint.is_unexplained(process);
+        if is_unexplained {
+            state.guarded_at = Some(Instant::now());
+        }
+
+        let is_full = footprint.is_full(process);
+        if !self.0.is_full.swap(is_full, Relaxed) && is_full {
+            let cause = if is_unexplained {
+                "the process is far above its memory limit (maxmemory), although its data fits"
+            } else {
+                "the data has reached the memory limit (maxmemory)"
+            };
+            tracing::warn!(
+                max = process.max,
+                resident = process.used,
+                footprint = footprint.len_bytes,
+                "{cause}: writes of Redis clients are rejected, except in caches"
+            );
+        }
+
+        if !self.0.has_fixed_pool {
+            let len_bytes = footprint.pool_bytes(process, self.pool().held.sum() as u64);
+            self.0.accounts.resize(usize::try_from(len_bytes).unwrap_or(usize::MAX));
         }
     }
 
-    /// Counts new data of a shard. Returns all recent growth.
+    /// Caches see the whole process, so they also give way to the pool.
+    fn share_among_caches(
+        &self,
+        state: &mut Measured,
+        process: ProcessMemory,
+        shards: &[ShardUsage],
+    ) {
+        // A node on its way to a pause must not shrink the caches of others.
+        let max = process.max.saturating_add(state.footprint.allowance_bytes);
+        let share = match process.max {
+            0 => CacheShare::FULL,
+            _ => state.caches.step(ProcessMemory { max, ..process }, shards),
+        };
+
+        self.0.cache_share.store(share.0, Relaxed);
+        if share < CacheShare::FULL && !std::mem::replace(&mut state.has_shrunk, true) {
+            tracing::warn!(
+                max = process.max,
+                "the process has reached its memory limit (maxmemory): caches evict keys below their declared size"
+            );
+        }
+    }
+
+    /// What work may use of a pool with these free bytes.
+    fn usable(&self, free_bytes: usize) -> usize {
+        let headroom_bytes = self.0.headroom_bytes.load(Relaxed);
+        free_bytes.min(usize::try_from(headroom_bytes).unwrap_or(usize::MAX))
+    }
+}
+
+/// Makes the allocator return its free memory to the system. mimalloc does that before it lets an
+/// allocation fail; its function for the same needs unsafe code.
+fn return_free_memory() {
+    let mut impossible = Vec::<u8>::new();
+    let _ = impossible.try_reserve_exact(usize::MAX / 4);
+    std::hint::black_box(impossible);
+}
+
+impl MemoryMeter for Memory {
+    fn measure(&self) -> Option<ProcessMemory> {
+        Some(self.measure_process()).filter(|process| process.max > 0)
+    }
+
+    fn last_measured(&self) -> Option<ProcessMemory> {
+        Some(self.last_process()).filter(|process| process.max > 0)
+    }
+
+    fn client_bytes(&self) -> u64 {
+        let held = &self.pool().held;
+        (held.of(Purpose::Connections) + held.of(Purpose::Requests)) as u64
+    }
+
+    fn on_footprint(&self, footprint: Footprint, shards: &[ShardUsage]) {
+        let process = self.last_process();
+        let state = &mut *self.0.state.hold();
+        state.footprint = footprint;
+        state.unmeasured_bytes = [state.unmeasured_bytes[1], 0];
+
+        self.decide(state, process);
+        self.share_among_caches(state, process, shards);
+    }
+
+    fn room_bytes(&self, may_evict: bool) -> Option<u64> {
+        let max = self.last_measured()?.max;
+        let Measured { footprint, unmeasured_bytes, .. } = &*self.0.state.hold();
+
+        let evicted_bytes = if may_evict { footprint.evictable_bytes } else { 0 };
+        let taken_bytes = footprint.len_bytes + unmeasured_bytes.iter().sum::<u64>();
+        let allowed_bytes = max.saturating_add(footprint.allowance_bytes + evicted_bytes);
+        Some(allowed_bytes.saturating_sub(taken_bytes))
+    }
+
     fn grow(&self, len_bytes: u64) -> u64 {
-        let (grown, since) = &mut *self.0.grown.hold();
+        let Measured { unmeasured_bytes, grown: (grown, since), .. } = &mut *self.0.state.hold();
+        unmeasured_bytes[1] += len_bytes;
+
         if *grown == 0 || since.elapsed() > GROWTH_PERIOD {
             *grown = 0;
             *since = Instant::now();
@@ -186,76 +371,39 @@ impl Memory {
         *grown
     }
 
-    /// Runs `work`, which needs this much memory, if the node has it.
-    pub fn with_reserved<T>(&self, len_bytes: usize, work: impl FnOnce() -> T) -> Option<T> {
-        let running = self.reserve(len_bytes as u64).running;
-        let done =
-            self.measure().is_none_or(|process| running <= process.left_for_requests()).then(work);
-        self.release(len_bytes as u64, 0);
-        done
+    fn request_max_bytes(&self) -> Option<u64> {
+        Some(self.pool().request_max_bytes() as u64)
     }
 
-    fn decide(&self, process: ProcessMemory, shards: &[ShardUsage]) {
-        let ProcessMemory { max, used } = process;
-        // A node on its way to a pause must neither refuse writes, nor shrink the caches of others.
-        let allowed = if max == 0 { 0 } else { max.saturating_add(self.allowance_bytes()) };
+    fn free_bytes(&self) -> Option<u64> {
+        Some(self.usable(self.pool().free_bytes()) as u64)
+    }
 
-        let (at_limit, budget) = &mut *self.0.at_limit.hold();
-        let evictable =
-            shards.iter().filter(|shard| shard.cache.is_some_and(|cache| cache.can_evict));
-        let usage = Usage {
-            resident: used,
-            data: shards.iter().map(|shard| shard.len_bytes).sum(),
-            evictable: evictable.map(|shard| shard.len_bytes).sum(),
+    fn reserve(&self, len_bytes: u64) -> bool {
+        // Earlier commands have left replies and log entries, which only a measurement shows.
+        self.measure_process();
+
+        let len_bytes = usize::try_from(len_bytes).unwrap_or(usize::MAX);
+        let all = |free_bytes, work_bytes| {
+            let left_bytes = self.usable(free_bytes).max(WORK_MIN_BYTES.saturating_sub(work_bytes));
+            (len_bytes <= left_bytes).then_some(len_bytes)
         };
-        let is_full = usage.is_full(allowed, at_limit);
-        if !self.0.is_full.swap(is_full, Ordering::Relaxed) && is_full {
-            tracing::warn!(
-                max,
-                "the process has reached its memory limit (maxmemory): writes of Redis clients are rejected, except in caches"
-            );
-        }
-        let share = budget.step(ProcessMemory { max: allowed, used }, shards);
-        self.0.cache_share.store(share.0, Ordering::Relaxed);
-        if share < CacheShare::FULL && !self.0.has_shrunk.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                max,
-                "the process has reached its memory limit (maxmemory): caches evict keys below their declared size"
-            );
-        }
-    }
-}
-
-/// Before a command creates large data, the leader measures whether there is memory for it.
-impl MemoryMeter for Memory {
-    fn measure(&self) -> Option<ProcessMemory> {
-        let max = Some(self.max()).filter(|max| *max > 0)?;
-        let used = Process::current().memory().ok()?.resident_bytes;
-        self.0.used.store(used, Ordering::Relaxed);
-        Some(ProcessMemory { max, used })
+        self.pool().take_for_work(all).is_some()
     }
 
-    fn last_measured(&self) -> Option<ProcessMemory> {
-        let max = Some(self.max()).filter(|max| *max > 0)?;
-        Some(ProcessMemory { max, used: self.0.used.load(Ordering::Relaxed) })
+    fn reserve_half(&self, max_bytes: u64) -> u64 {
+        let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
+        // Several shards can begin a script before the next measurement.
+        let headroom_bytes = self.usable(usize::MAX);
+        let half = |free_bytes: usize, work_bytes| {
+            let left_bytes = free_bytes.min(headroom_bytes.saturating_sub(work_bytes));
+            Some((left_bytes.max(WORK_MIN_BYTES) / 2).min(max_bytes))
+        };
+        self.pool().take_for_work(half).expect("it always takes something") as u64
     }
 
-    fn reserve(&self, len_bytes: u64) -> Reservations {
-        let running = self.0.running.fetch_add(len_bytes, Ordering::Relaxed) + len_bytes;
-        Reservations { running, grown: self.grow(0) }
-    }
-
-    fn release(&self, len_bytes: u64, grown_bytes: u64) {
-        self.grow(grown_bytes);
-        self.0.running.fetch_sub(len_bytes, Ordering::Relaxed);
-    }
-
-    fn allowance_bytes(&self) -> u64 {
-        self.0.allowance_bytes.load(Ordering::Relaxed)
-    }
-
-    fn set_allowance(&self, allowance_bytes: u64) {
-        self.0.allowance_bytes.store(allowance_bytes, Ordering::Relaxed);
+    fn release(&self, len_bytes: u64) {
+        self.pool().held.change(Purpose::Work, len_bytes as usize, 0);
     }
 
     fn dispose(&self, garbage: Box<dyn Send>) {
@@ -271,24 +419,31 @@ impl MemoryMeter for Memory {
     }
 
     fn cache_share(&self) -> CacheShare {
-        CacheShare(self.0.cache_share.load(Ordering::Relaxed))
+        CacheShare(self.0.cache_share.load(Relaxed))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Usage;
+    use super::{CacheShare, Footprint, Memory, MemoryMeter, Relaxed, ShardUsage};
+    use crate::{PortKind, Purpose};
+
+    const MIB: usize = 1 << 20;
+
+    /// A process of this size with a limit of 1,000.
+    fn process(used: u64) -> Memory {
+        let memory = Memory::new(1_000);
+        memory.0.used.store(used, Relaxed);
+        memory
+    }
 
     #[test]
     fn an_allowance_spares_the_caches() {
-        use super::{CacheShare, Memory, MemoryMeter, ProcessMemory, ShardUsage};
-
         let cache = quorate_redis_data::CacheUsage { max_bytes: 1_000, can_evict: true };
         let share = |allowance_bytes| {
-            let memory = Memory::new(1_000);
-            memory.set_allowance(allowance_bytes);
+            let memory = process(1_100);
             let shards = [ShardUsage { len_bytes: 900, cache: Some(cache) }];
-            memory.decide(ProcessMemory { max: 1_000, used: 1_100 }, &shards);
+            memory.on_footprint(Footprint { allowance_bytes, ..Footprint::default() }, &shards);
             memory.cache_share()
         };
         assert!(share(0) < CacheShare::FULL);
@@ -296,36 +451,59 @@ mod tests {
     }
 
     #[test]
-    fn deleting_data_allows_writes_although_the_process_keeps_its_memory() {
-        let mut at_limit = None;
-        let mut is_full =
-            |resident, data| Usage { resident, data, evictable: 0 }.is_full(1_000, &mut at_limit);
-        assert!(!is_full(1_000, 700));
-        assert!(is_full(1_010, 710));
-        assert!(is_full(1_030, 720), "some commands were executed before this was known");
-        assert!(!is_full(1_040, 200));
-        assert!(!is_full(1_050, 719), "new data uses the same memory");
-        assert!(is_full(1_050, 720));
-        assert!(!is_full(1_050, 100));
-        assert!(is_full(1_200, 300), "it does not use the same memory");
-        assert!(!is_full(1_200, 299));
-        assert!(!is_full(900, 600));
-        assert!(is_full(1_001, 500), "the limit is reached again");
-        assert!(is_full(3_000, 2_000));
-        assert!(is_full(3_000, 1_500), "the rest of the data is still above the limit");
-        assert!(!is_full(3_000, 900));
+    fn new_data_takes_room_until_a_footprint_has_seen_it() {
+        let memory = process(1_200);
+        let footprint = Footprint { len_bytes: 700, evictable_bytes: 50, ..Footprint::default() };
+        memory.on_footprint(footprint, &[]);
+        assert_eq!([memory.room_bytes(false), memory.room_bytes(true)], [Some(300), Some(350)]);
+        assert!(!memory.is_full(), "buffers do not count");
+
+        memory.grow(100);
+        memory.on_footprint(footprint, &[]);
+        assert_eq!(memory.room_bytes(false), Some(200));
+        memory.on_footprint(footprint, &[]);
+        assert_eq!(memory.room_bytes(false), Some(300));
     }
 
     #[test]
-    fn caches_shrink_for_other_data() {
-        let mut at_limit = None;
-        let mut is_full = |resident, data, evictable| {
-            Usage { resident, data, evictable }.is_full(1_000, &mut at_limit)
-        };
-        assert!(!is_full(1_010, 700, 600));
-        assert!(!is_full(1_020, 700, 100));
-        assert!(is_full(1_030, 760, 60), "the caches have given up what they can");
-        assert!(is_full(1_130, 760, 600));
-        assert!(!is_full(1_130, 660, 500));
+    fn the_last_guard_is_reported_after_it_has_acted() {
+        let memory = process(100 << 20);
+        memory.on_footprint(Footprint::default(), &[]);
+        assert!(memory.is_full());
+
+        memory.0.used.store(1_000, Relaxed);
+        memory.on_footprint(Footprint::default(), &[]);
+        assert!(!memory.is_full() && memory.was_unexplained());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_waits_for_the_pool_but_clients_cannot_stop_it() {
+        let memory = Memory::with_pool(90 * MIB);
+        let holder = memory.accounts().open(PortKind::Redis, false, || {});
+        let _unread = holder.charge(85 * MIB);
+
+        let started = tokio::time::Instant::now();
+        let held = [memory.reserve_later(usize::MAX).await, memory.reserve_later(30 * MIB).await];
+        assert!(held.iter().all(Option::is_some) && started.elapsed() >= super::POOL_TIMEOUT);
+        assert!(memory.reserve_later(MIB).await.is_none());
+    }
+
+    #[test]
+    fn clients_commands_and_scripts_share_the_pool() {
+        let memory = Memory::with_pool(100 * MIB);
+        let holder = memory.accounts().open(PortKind::Redis, false, || {});
+        let unread = holder.charge(60 * MIB - memory.pool().held_bytes(Purpose::Connections));
+
+        let scripts = [memory.reserve_half(u64::MAX), memory.reserve_half(u64::MAX)];
+        assert_eq!(scripts, [20 << 20, 10 << 20]);
+        assert!(memory.try_reserve(11 * MIB).is_none());
+        assert!(memory.try_reserve(10 * MIB).is_some());
+
+        scripts.into_iter().for_each(|len_bytes| memory.release(len_bytes));
+        let more = holder.charge(39 * MIB);
+        assert!(memory.try_reserve(4 * MIB).is_some(), "small commands always have memory");
+
+        drop((unread, more, holder));
+        assert_eq!(memory.pool().free_bytes(), 100 * MIB);
     }
 }

@@ -74,9 +74,4 @@ impl Port {
             monitors: Monitors::default(),
         }
     }
-
-    /// The memory limit of all clients together.
-    pub(crate) fn held_len_max_bytes(&self) -> usize {
-        self.config.memory.accounts().max_bytes()
-    }
 }

@@ -101,12 +101,12 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_busy_user_changes_its_thread() {
-        let accounts = Accounts::new(0);
+        let accounts = Accounts::new(1 << 30);
         for (user, work_ms, moves) in
             [("quiet", 0, false), ("busy", 20, true), ("quiet", 0, false), ("busy", 0, true)]
         {
             let holder = accounts.open(PortKind::Redis, true, || ());
-            assert!(holder.assign(Owner::User(user), 10));
+            holder.assign(Owner::User(user), 10).unwrap();
             let (sender, ended_on) = tokio::sync::oneshot::channel();
             let task = async move {
                 let until = thread_cpu_time() + Duration::from_millis(work_ms);

@@ -5,9 +5,10 @@
 
 use crate::failure::CommandFailure;
 use crate::info::{Address, Info};
+use crate::memory::Memory;
 use bytes::Bytes;
 use quorate_redis_data::pubsub::{Broker, Message, Notifications, Pause, Subscriber, Topic};
-use quorate_redis_data::{Command, Request, Response, ShardUsage};
+use quorate_redis_data::{Command, Request, Response};
 use quorate_resp::Reply;
 use quorate_tls::ClientAddress;
 use quorate_types::{GroupId, RequestFailure};
@@ -126,14 +127,12 @@ pub trait Store: Clone + Send + Sync + 'static {
         &self,
         database: u16,
         only_led: bool,
+        memory: Memory,
     ) -> impl Future<Output = Result<DumpFile, Reply>> + Send;
 
-    /// About how much memory the data needs, for each shard of each keyspace.
-    fn usage(&self) -> Vec<ShardUsage>;
-
-    /// Whether this database evicts keys. Then only its leader decides whether there is memory for
-    /// a write.
-    fn evicts(&self, database: u16) -> bool;
+    /// Whether each write to this database needs more memory on this node. A cache evicts keys
+    /// instead. If this node lacks some shards, the store checks the replicas of each.
+    fn grows_here(&self, database: u16) -> bool;
 
     /// Whether this node cannot execute writes in this database, while other nodes may: it reaches
     /// no leader of the keyspace or too few replicas, it is in a minority that lacks some shards,

@@ -597,7 +597,7 @@ impl Options {
         serving.console = self.no_console != Some(true);
         serving.host_whitelist = self.host_whitelist.as_deref().map(list);
         self.limits.apply(&mut serving);
-        serving.set_memory(self.redis.memory()?);
+        serving.memory = self.redis.memory()?;
 
         let initial_root = self.auth.initial_root(&serving.auth)?;
         let serving =

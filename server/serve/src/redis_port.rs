@@ -49,8 +49,8 @@ pub struct RedisArgs {
     /// What a follower does with Redis commands that only the leader can execute [default: forward]
     #[arg(long, value_enum, hide_default_value = true)]
     redis_followers: Option<Followers>,
-    /// Memory budget of the node. Above it, caches shrink and other Redis writes fail; 0 means no
-    /// limit [default: 75 % of the available memory]
+    /// Memory for the node and its data. Above it, caches shrink and other Redis writes fail.
+    /// Clients can use a sixth more; 0 means no limit [default: 75 % of the available memory]
     #[arg(long, value_name = "SIZE")]
     memory_limit: Option<Size>,
 }

@@ -239,21 +239,27 @@ fn print_usage(status: &NodeStatus) {
     let memory = &status.memory;
     let row = |name: String, sizes: [Option<u64>; 4]| {
         let [memory, disk, history, quota] = sizes.map(|size| or_dash(size.map(bytes)));
-        [name, memory, disk, history, quota]
+        [name, memory, disk, history, quota, or_dash(None)]
     };
     let in_memory = |name: &str, len_bytes| row(name.to_owned(), [len_bytes, None, None, None]);
 
     let mut rows = vec![
-        [&format!("ON {}", status.name), "MEMORY", "DISK", "HISTORY", "QUOTA"].map(str::to_owned),
+        [&format!("ON {}", status.name), "MEMORY", "DISK", "HISTORY", "QUOTA", "CONVERSION"]
+            .map(str::to_owned),
     ];
     for keyspace in &status.keyspaces {
         let history = keyspace.history.as_ref().map(|history| history.len_bytes);
         let data = history.is_none().then_some(keyspace.live_len_bytes);
         let quota = keyspace.declaration.quota_bytes.map(|size| size.0);
-        rows.push(row(
-            format!("keyspace {}", keyspace.name),
-            [data, Some(keyspace.tables_len_bytes), history, quota],
-        ));
+        let sizes = [data, Some(keyspace.tables_len_bytes), history, quota];
+        let [name, in_memory, disk, history, quota, _] =
+            row(format!("keyspace {}", keyspace.name), sizes);
+
+        let conversion = match keyspace.live_len_bytes.saturating_sub(memory.copy_room_bytes) {
+            0 => "fits".to_owned(),
+            missing_bytes => format!("lacks {}", bytes(missing_bytes)),
+        };
+        rows.push([name, in_memory, disk, history, quota, conversion]);
     }
 
     for user in &memory.users {
@@ -267,18 +273,22 @@ fn print_usage(status: &NodeStatus) {
         ));
     }
 
+    let pool_bytes = memory.client_bytes + memory.work_bytes;
     let known =
-        memory.data_bytes + memory.storage_bytes + memory.request_bytes + memory.client_bytes;
-    rows.push(in_memory("long requests and responses", Some(memory.request_bytes)));
+        memory.data_bytes + memory.storage_bytes + pool_bytes + memory.program_bytes.unwrap_or(0);
+    rows.push(in_memory("commands, scripts and bulk work", Some(memory.work_bytes)));
     rows.push(in_memory("log, write buffers and cache", Some(memory.storage_bytes)));
-    rows.push(in_memory(
-        "program, free pages and other",
-        memory.resident_bytes.map(|all| all.saturating_sub(known)),
-    ));
+    rows.push(in_memory("program", memory.program_bytes));
+    rows.push(in_memory("other", memory.resident_bytes.map(|all| all.saturating_sub(known))));
     rows.push(row("all".to_owned(), [memory.resident_bytes, None, None, memory.max_bytes]));
 
     println!();
     print_columns(&rows);
+    println!(
+        "Clients and work use {} of a pool of {}.",
+        bytes(pool_bytes),
+        bytes(memory.pool_bytes)
+    );
 }
 
 /// Which shards the size of a keyspace omits.

@@ -48,8 +48,11 @@ impl Target {
         let address = listener.local_addr().unwrap();
         let handle = node.handle().clone();
         let sagas = Some(start_sagas(&handle, Vec::new(), None).unwrap());
-        let mut options =
-            ServerOptions { sagas, memory: Memory::new(384 << 20), ..ServerOptions::default() };
+        let mut options = ServerOptions {
+            sagas,
+            memory: Memory::with_pool(192 << 20),
+            ..ServerOptions::default()
+        };
         options.shutdown_grace = Duration::ZERO;
         options.auth.bcrypt_cost = 4;
         let (stop, stopped) = oneshot::channel();

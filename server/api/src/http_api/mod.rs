@@ -70,18 +70,12 @@ async fn respond_at_gate(server: &Arc<Server>, request: Request<RequestBody>) ->
     quorate_driver::help_if_overdue(std::time::Instant::now());
     let arrival = Arrival::new(server.clone());
     let (parts, body) = request.into_parts();
-    let Some(charge) = server.charge_request(&parts.headers) else {
-        return whole(
-            json_error(ErrorCode::Overloaded, "too many requests"),
-            parts.method == Method::HEAD,
-        );
-    };
 
     if parts.uri.path() == console::STREAM
         && parts.method == Method::GET
         && let Ok(caller) = arrival.pass(&parts, Right::Observer).await
     {
-        return console::stream(caller, charge);
+        return console::stream(caller);
     }
 
     // The budgets must know the user. Its route checks the right.
@@ -100,9 +94,9 @@ async fn respond_within_budget(
 ) -> Response<Body> {
     let is_head = request.method() == Method::HEAD;
     let client = server.client_id();
-    let mut permit = if is_health_check(request.uri().path()) {
+    let permit = if is_health_check(request.uri().path()) {
         // A busy node must not look like a broken one.
-        server.responses.charge(client, 1)
+        server.stages.responses.charge(client, 1)
     } else {
         let permit = async {
             // A gRPC call reserves in the same order. Otherwise, the two could wait for each other.
@@ -115,11 +109,11 @@ async fn respond_within_budget(
                 )
                 .await;
             }
-            server.responses.take(client, PAGE_LEN_BYTES).await
+            server.stages.responses.take(client, PAGE_LEN_BYTES).await.paid_by(&server.connection)
         };
         let Ok(permit) = tokio::time::timeout(CAPACITY_TIMEOUT, permit).await else {
             arrival.record_overload(&RequestHead::of(&request, is_user.then_some(PAGE)));
-            return whole(json_error(ErrorCode::Overloaded, "too many requests"), is_head);
+            return too_many(&request);
         };
         permit
     };
@@ -129,18 +123,7 @@ async fn respond_within_budget(
     let page = route(&arrival, service.or(Some(PAGE)).filter(|_| is_user), request).await;
     let (parts, body) = page.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.expect("pages are in memory");
-    let mut page = Response::from_parts(parts, body);
-
-    let len_bytes = page.body().len() as u64;
-    if len_bytes > PAGE_LEN_BYTES && service.is_some() {
-        // These wait for the store, so hundreds of them can get a large record at the same moment.
-        let text =
-            "the node has no memory for the response; the request may have taken effect: repeat it";
-        match server.records.take_now(client, len_bytes) {
-            Some(larger) => permit = larger,
-            None => page = json_error(ErrorCode::Interrupted, text),
-        }
-    }
+    let page = Response::from_parts(parts, body);
 
     whole(page, is_head).map(|body| match body {
         Body::Whole(Some(bytes)) => Body::Whole(Some(permit.hold(bytes, &server.connection))),
@@ -168,6 +151,14 @@ async fn route(
 
     arrival.record(&head, &page);
     page
+}
+
+/// Refuses a request for which its client has no memory.
+pub(crate) fn too_many<B>(request: &Request<B>) -> Response<Body> {
+    if json_api::call_of(request.uri().path()).is_some() {
+        return json_api::too_many();
+    }
+    whole(json_error(ErrorCode::Overloaded, "too many requests"), request.method() == Method::HEAD)
 }
 
 fn is_health_check(path: &str) -> bool {

@@ -81,7 +81,7 @@ pub(super) fn bounded_json(
     let built = match counter.0 {
         ..SHORT_LEN_BYTES => Some(build()),
         len_bytes => {
-            is_counted.then(|| server.options.memory.with_reserved(len_bytes, build)).flatten()
+            server.options.memory.try_reserve(len_bytes).filter(|_| is_counted).map(|_held| build())
         }
     };
     built.unwrap_or_else(|| {

@@ -274,7 +274,7 @@ impl Splitter {
 mod tests {
     use super::{Chunks, Input, Splitter};
     use crate::json_api::routes;
-    use quorate_front_end::budget::{Requests, SHORT_LEN_BYTES};
+    use quorate_front_end::budget::{Budget, SHORT_LEN_BYTES};
     use quorate_front_end::client::ClientId;
     use quorate_front_end::connections::Connection;
     use quorate_front_end::grpc::{Code, Incoming, Messages};
@@ -289,7 +289,7 @@ mod tests {
     const LIMIT_LEN_BYTES: usize = 100_000;
 
     /// The messages of a call, and where to send its text.
-    fn messages(path: &str, budget: &Requests) -> (mpsc::Sender<Bytes>, Messages<Incoming>) {
+    fn messages(path: &str, budget: &Budget) -> (mpsc::Sender<Bytes>, Messages<Incoming>) {
         let (text, input) = input(path);
         let inbox = budget.inbox(ClientId::at(1, 1), Arc::new(Connection::none()));
         (text, Messages::new(Incoming::Converted(Box::pin(input)), LIMIT_LEN_BYTES).within(inbox))
@@ -303,7 +303,7 @@ mod tests {
 
     #[tokio::test]
     async fn unfinished_text_has_its_memory() {
-        let budget = Requests::new(10 * LIMIT_LEN_BYTES);
+        let budget = Budget::new(10 * LIMIT_LEN_BYTES);
         let (text, mut messages) = messages("watch", &budget);
         let mut context = Context::from_waker(Waker::noop());
         assert!(pin!(messages.next()).poll(&mut context).is_pending());
@@ -323,7 +323,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_has_one_message_which_can_be_empty() {
-        let budget = Requests::new(10 * LIMIT_LEN_BYTES);
+        let budget = Budget::new(10 * LIMIT_LEN_BYTES);
         let check = async |text: &'static str, expect: Result<&[u8], Code>| {
             let (sender, mut messages) = messages("kv/range", &budget);
             sender.try_send(Bytes::from_static(text.as_bytes())).unwrap();

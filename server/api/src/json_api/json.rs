@@ -26,8 +26,8 @@ pub(super) fn read(kind: &MessageDescriptor, text: &[u8]) -> Result<Bytes, CallE
     encode(&message.map_err(|error| CallError::invalid_argument(error.to_string()))?)
 }
 
-/// Converts the messages in `frames`, each between `open` and `close`. The text is charged before
-/// it is allocated, and keeps its memory until the client has read it. That does not wait, because
+/// Converts the messages in `frames`, each between `open` and `close`. The text counts for its
+/// client's share until the client has read it. That does not wait, because
 /// `frames` has waited for its memory.
 pub(super) fn write(
     server: &Server,
@@ -40,7 +40,8 @@ pub(super) fn write(
         |error| Status::internal(format!("the response cannot be encoded as JSON: {error}"));
     let mut length = Length::default();
     write_all(kind, frames, open, close, &mut length).map_err(unencodable)?;
-    let budget = if length.0 > UNKNOWN_LEN_BYTES { &server.reads } else { &server.responses };
+    let budget =
+        if length.0 > UNKNOWN_LEN_BYTES { &server.stages.reads } else { &server.stages.responses };
     let permit = budget.charge(server.client_id(), length.0 as u64);
     let mut text = Vec::with_capacity(length.0);
     write_all(kind, frames, open, close, &mut text).map_err(unencodable)?;

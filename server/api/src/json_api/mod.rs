@@ -67,6 +67,11 @@ pub(crate) fn respond(server: Arc<Server>, request: Request<RequestBody>) -> Pen
     })
 }
 
+/// Refuses a call for which its client has no memory.
+pub(crate) fn too_many() -> Response<Body> {
+    refuse(&quorate_front_end::error::overloaded().into())
+}
+
 fn find(request: &Request<RequestBody>) -> Result<&'static Route, Status> {
     let route = call_of(request.uri().path()).and_then(routes::find);
     let route = route.ok_or_else(|| Status::not_found("Not Found"))?;

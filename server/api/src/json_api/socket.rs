@@ -16,6 +16,7 @@ use quorate_front_end::error;
 use quorate_front_end::grpc::{Body, Status};
 use quorate_front_end::request_body::RequestBody;
 use quorate_front_end::server::Server;
+use quorate_redis_server::Purpose;
 use quorate_types::Bytes;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -116,6 +117,8 @@ async fn serve_connection(
             call(server.clone(), route, headers, Chunks::Messages(taken)).await.into_body();
         while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
             let Ok(lines) = frame.unwrap_or_else(|never| match never {}).into_data() else { break };
+            // The library copies each line twice.
+            let _charge = server.connection.holder.charge_for(Purpose::Messages, 3 * lines.len());
             for line in text(&lines) {
                 if sink.send(Message::text(line)).await.is_err() {
                     return;

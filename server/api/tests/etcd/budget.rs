@@ -27,7 +27,8 @@ fn check_refused<T>(response: Result<T, Status>, text: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_requests_are_served_up_to_the_limit_of_the_node() {
     let node = Quorate::in_memory().unwrap();
-    let options = ServerOptions { memory: Memory::new(384 << 20), ..ServerOptions::default() };
+    let options =
+        ServerOptions { memory: Memory::with_pool(192 << 20), ..ServerOptions::default() };
     let front = serve_with(node.handle().clone(), options).await;
     let mut kv = KvClient::new(front.channel().await).max_decoding_message_size(usize::MAX);
     let value = Bytes::from(vec![1; 1 << 20]);

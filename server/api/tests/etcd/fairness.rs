@@ -8,6 +8,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_redis_server::Memory;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -36,6 +37,10 @@ async fn start(options: ServerOptions) -> (Quorate, Front) {
     (node, front)
 }
 
+fn with_pool(len_bytes: usize) -> ServerOptions {
+    ServerOptions { memory: Memory::with_pool(len_bytes), ..ServerOptions::default() }
+}
+
 type WatchSender = mpsc::Sender<pb::WatchRequest>;
 
 async fn watch(
@@ -62,8 +67,7 @@ fn create(key: &'static str) -> pb::WatchRequest {
 #[ignore = "slow"]
 async fn a_greedy_client_starves_nobody() {
     // Memory for one large response at a time.
-    let (node, front) =
-        start(ServerOptions { read_budget_len_bytes: 1 << 10, ..ServerOptions::default() }).await;
+    let (node, front) = start(with_pool(12 << 20)).await;
     let mut small = KvClient::new(front.channel().await);
     for n in 0..KEYS {
         let value =
@@ -200,9 +204,7 @@ async fn unread(channel: &Channel, key: &'static str) -> Streaming<pb::RangeResp
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_responses_take_their_clients_share_and_no_more() {
     // A client's share is less than two responses.
-    let (node, front) =
-        start(ServerOptions { response_budget_len_bytes: 4 << 20, ..ServerOptions::default() })
-            .await;
+    let (node, front) = start(with_pool(12 << 20)).await;
     let mut small = KvClient::new(front.channel().await);
     let value = vec![b'v'; 1 << 20].into();
     small.put(pb::PutRequest { key: "large".into(), value, ..Default::default() }).await.unwrap();
@@ -262,15 +264,17 @@ async fn a_watch_that_is_not_read_ends_and_can_be_resumed() {
 
 #[tokio::test]
 async fn clients_that_send_slowly_do_not_make_a_node_look_broken() {
-    // Memory for one request.
-    let (node, front) =
-        start(ServerOptions { response_budget_len_bytes: 1 << 10, ..ServerOptions::default() })
-            .await;
-    let mut slow = TcpStream::connect(front.address).await.unwrap();
+    // Memory for fewer requests than these.
+    let (node, front) = start(with_pool(4 << 20)).await;
     let head = "PUT /v1/limits/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n";
-    slow.write_all(head.as_bytes()).await.unwrap();
+    let mut slow = Vec::new();
+    for _ in 0..40 {
+        let mut client = TcpStream::connect(front.address).await.unwrap();
+        client.write_all(head.as_bytes()).await.unwrap();
+        slow.push(client);
+    }
     let mut responses = [0; 12];
-    slow.read_exact(&mut responses).await.unwrap();
+    slow[0].read_exact(&mut responses).await.unwrap();
     assert_eq!(&responses, b"HTTP/1.1 100", "the request has its memory, and waits for the body");
     for check in ["/health", "/livez", "/readyz"] {
         assert_eq!(http_get(front.address, check).await.0, 200, "{check}");

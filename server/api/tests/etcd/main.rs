@@ -29,6 +29,7 @@ mod redis_clients;
 mod session;
 mod snapshot;
 mod tls;
+mod unread;
 mod watch;
 
 use quorate_api::{ServerOptions, serve};

@@ -6,6 +6,7 @@
 use super::{READ_TIMEOUT, READ_TIMEOUT_PER_MIB, STALL_CHECK_INTERVAL, Waiting};
 use crate::client::{ClientId, Origin};
 use crate::connections::Connection;
+use quorate_redis_server::Accounts;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,10 +15,16 @@ use std::time::Instant;
 /// A client's share is the budget divided by this. An address can have all but one such share.
 pub(super) const SHARES: u64 = 4;
 
+/// No budget or request is larger, so their sums cannot overflow.
+pub(super) const LEN_MAX_BYTES: u64 = 1 << 48;
+
 pub(super) struct BudgetState {
-    pub(super) all_len_bytes: u64,
-    /// Negative if responses were larger than expected.
-    pub(super) free_len_bytes: i64,
+    /// The budget, unless the pool has less.
+    len_max_bytes: u64,
+    /// Those of the pool.
+    accounts: Option<Arc<Accounts>>,
+    /// It exceeds the budget if responses were larger than expected, or the pool has less now.
+    pub(super) held_len_bytes: u64,
     /// What a user who holds nothing can take, even if nothing is free.
     pub(super) minimum_len_bytes: u32,
     /// The origins of the clients that use the budget or wait for it.
@@ -47,8 +54,6 @@ struct Usage {
 
 /// A response that the client has not read, or a request that it has not sent completely.
 pub(super) struct Unread {
-    origin: Origin,
-    len_bytes: u64,
     sent_at: Instant,
     /// How many bytes the client had read on this connection before.
     read_before_len_bytes: u64,
@@ -59,7 +64,7 @@ pub(super) struct Unread {
 #[derive(Clone, Copy)]
 struct Limits {
     client_len_bytes: u64,
-    origin_len_bytes: u64,
+    /// Negative if too much is in use.
     free_len_bytes: i64,
 }
 
@@ -151,11 +156,11 @@ impl Clients {
 }
 
 impl BudgetState {
-    pub(super) fn new(len_bytes: usize) -> Self {
-        let all_len_bytes = (len_bytes as u64).clamp(1, i64::MAX as u64);
+    pub(super) fn new(len_max_bytes: usize, accounts: Option<Arc<Accounts>>) -> Self {
         BudgetState {
-            all_len_bytes,
-            free_len_bytes: all_len_bytes.cast_signed(),
+            len_max_bytes: (len_max_bytes as u64).min(LEN_MAX_BYTES),
+            accounts,
+            held_len_bytes: 0,
             minimum_len_bytes: 0,
             origins: BTreeMap::new(),
             turns: VecDeque::new(),
@@ -166,9 +171,17 @@ impl BudgetState {
     }
 
     fn limits(&self) -> Limits {
-        let client_len_bytes = self.all_len_bytes / SHARES;
-        let origin_len_bytes = self.all_len_bytes - client_len_bytes;
-        Limits { client_len_bytes, origin_len_bytes, free_len_bytes: self.free_len_bytes }
+        let held_len_bytes = self.held_len_bytes;
+        let half =
+            |accounts: &Arc<Accounts>| held_len_bytes.midpoint(accounts.pool().free_bytes() as u64);
+        let all_len_bytes = self.accounts.as_ref().map_or(u64::MAX, half).min(self.len_max_bytes);
+
+        // A request that is alone can have any size.
+        let free_len_bytes = match held_len_bytes {
+            0 => LEN_MAX_BYTES.cast_signed(),
+            _ => all_len_bytes.cast_signed() - held_len_bytes.cast_signed(),
+        };
+        Limits { client_len_bytes: all_len_bytes / SHARES, free_len_bytes }
     }
 
     /// Takes a part if nobody waits and enough is left. Returns whether it did.
@@ -190,7 +203,7 @@ impl BudgetState {
         let clients = self.origins.entry(client.origin).or_default();
         clients.held_len_bytes += len_bytes;
         clients.clients.entry(client.number).or_default().held_len_bytes += len_bytes;
-        self.free_len_bytes -= len_bytes.cast_signed();
+        self.held_len_bytes += len_bytes;
     }
 
     /// Adds a request that waits for its turn.
@@ -229,7 +242,7 @@ impl BudgetState {
             match clients.next(limits) {
                 Turn::Granted(number, mut waiting) => {
                     let client = ClientId { origin, number };
-                    self.free_len_bytes -= waiting.len_bytes.cast_signed();
+                    self.held_len_bytes += waiting.len_bytes;
                     if !clients.turns.is_empty() {
                         self.turns.push_back(origin);
                     }
@@ -261,11 +274,10 @@ impl BudgetState {
     }
 
     pub(super) fn give_back(&mut self, client: ClientId, len_bytes: u64) {
-        self.free_len_bytes += len_bytes.cast_signed();
-        assert!(
-            self.free_len_bytes <= self.all_len_bytes.cast_signed(),
-            "nobody gives back more than it took"
-        );
+        self.held_len_bytes = self
+            .held_len_bytes
+            .checked_sub(len_bytes)
+            .expect("nobody gives back more than it took");
         if let Some(clients) = self.origins.get_mut(&client.origin) {
             clients.held_len_bytes -= len_bytes;
             if let Some(holding) = clients.clients.get_mut(&client.number) {
@@ -283,19 +295,14 @@ impl BudgetState {
     }
 
     /// Records a response that was sent. Returns its number.
-    pub(super) fn sent(
-        &mut self,
-        origin: Origin,
-        len_bytes: u64,
-        connection: &Arc<Connection>,
-    ) -> u64 {
+    pub(super) fn sent(&mut self, len_bytes: u64, connection: &Arc<Connection>) -> u64 {
         let number = self.next_unread;
         self.next_unread += 1;
         connection.responses.sent_len_bytes.fetch_add(len_bytes, Ordering::Relaxed);
         let read_before_len_bytes = connection.responses.read_len_bytes.load(Ordering::Relaxed);
         let sent_at = Instant::now();
         let connection = connection.clone();
-        let unread = Unread { origin, len_bytes, sent_at, read_before_len_bytes, connection };
+        let unread = Unread { sent_at, read_before_len_bytes, connection };
         self.unread.insert(number, unread);
         number
     }
@@ -316,26 +323,5 @@ impl BudgetState {
         self.next_stall_check = now + STALL_CHECK_INTERVAL;
         let late = self.unread.values().filter(|unread| unread.due() <= now);
         late.map(|unread| unread.connection.clone()).collect()
-    }
-
-    /// The connections to close if requests that did not wait use too much: the oldest ones of the
-    /// origin that uses most.
-    pub(super) fn crowding(&self) -> Vec<Arc<Connection>> {
-        let limits = self.limits();
-        if limits.free_len_bytes >= limits.client_len_bytes.cast_signed() {
-            return Vec::new();
-        }
-        let most = self.origins.iter().max_by_key(|(_, clients)| clients.held_len_bytes);
-        let Some((origin, clients)) = most else { return Vec::new() };
-        let above_share =
-            clients.held_len_bytes.cast_signed() - limits.origin_len_bytes.cast_signed();
-        let mut excess_len_bytes = above_share.max(-limits.free_len_bytes);
-        let oldest =
-            self.unread.values().filter(|unread| unread.origin == *origin).take_while(|unread| {
-                let is_crowded = excess_len_bytes > 0;
-                excess_len_bytes -= unread.len_bytes.cast_signed();
-                is_crowded
-            });
-        oldest.map(|unread| unread.connection.clone()).collect()
     }
 }

@@ -1,7 +1,8 @@
 use super::state::SHARES;
-use super::{Budget, Permit, READ_TIMEOUT};
+use super::{Budget, Permit, READ_TIMEOUT, Stages};
 use crate::client::{ClientId, Origin};
-use crate::connections::Connection;
+use crate::connections::{Connection, Connections};
+use quorate_redis_server::Accounts;
 use quorate_types::{Bytes, Lock};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -150,7 +151,7 @@ async fn connections_of_one_address_leave_memory_to_others() {
 
 #[tokio::test]
 async fn each_user_gets_one_small_response_while_others_hold_everything() {
-    let budget = Budget::with_minimum(16 << 20);
+    let budget = Budget::new(16 << 20).with_minimum();
     let user = |id| ClientId { origin: Origin::User(id), number: 1 };
     let _unread = budget.charge(user(1), 40 << 20);
     let mut refused =
@@ -163,4 +164,39 @@ async fn each_user_gets_one_small_response_while_others_hold_everything() {
     drop(first);
     assert!(granted(&mut second).is_some());
     assert!(refused.iter_mut().all(|taking| granted(taking).is_none()));
+}
+
+#[tokio::test]
+async fn a_short_request_never_waits_behind_unfinished_ones() {
+    let budget = Budget::new(64 << 20);
+    let begin = |number, len_bytes| {
+        let inbox = budget.inbox(ClientId::at(1, number), Arc::new(Connection::none()));
+        granted(&mut (Box::pin(async move { inbox.receive(len_bytes).await }) as Taking<'_>))
+    };
+    let long: Vec<_> = (0..1500).map_while(|number| begin(number, 1 << 20)).collect();
+    assert_eq!(long.len(), 48, "the share of an address");
+    assert!(begin(2000, 31).is_some());
+}
+
+#[tokio::test]
+async fn each_stage_takes_half_of_what_is_left_of_the_pool() {
+    const MIB: u64 = 1 << 20;
+    let accounts = Accounts::new(64 << 20);
+    let connection = Connections::new(1).enter(&accounts, false).unwrap();
+    let stages = Stages::new(&accounts, usize::MAX);
+    let fill = |budget: &Budget| -> Vec<Permit> {
+        let take = |address| budget.take_now(ClientId::at(address, 1), MIB);
+        (0..=u8::MAX).map_while(take).map(|permit| permit.paid_by(&connection)).collect()
+    };
+
+    let held = [&stages.requests, &stages.decoded, &stages.streams, &stages.reads].map(fill);
+    assert_eq!(held.each_ref().map(Vec::len), [31, 16, 8, 4]);
+
+    // The pool has less than this request needs, but nobody else in its stage could return more.
+    let alone = stages.responses.take_now(SMALL, 10 * MIB).unwrap().paid_by(&connection);
+    assert_eq!(accounts.pool().free_bytes(), 0);
+    assert!(!connection.holder.is_closed() && stages.responses.take_now(GREEDY, 1).is_none());
+
+    drop((held, alone));
+    assert_eq!(fill(&stages.responses).len(), 31);
 }

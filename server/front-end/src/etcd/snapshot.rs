@@ -98,12 +98,16 @@ async fn write(
 ) -> Result<(), CallError> {
     if let Some(redis_keyspace) = &call.redis_keyspace {
         let skipped = call.skipped_shards.iter().copied().map(usize::from).collect();
-        let dumped = dump(&call.server.handle, redis_keyspace, skipped, None, call.flavor, out);
+        let node = &call.server.handle;
+        let memory = &call.server.options.memory;
+        let dumped = dump(node, memory, redis_keyspace, skipped, None, call.flavor, out);
         return dumped.await.map_err(|error| match error {
             DumpError::Backup(BackupFailure::Request(failure)) => call.failed(failure),
             DumpError::Backup(error) => CallError::unavailable(error.to_string()),
             DumpError::Export(failure) => status(failure),
-            DumpError::NoRoom(_) => CallError::resource_exhausted(error.to_string()),
+            DumpError::NoRoom(_) | DumpError::NoMemory => {
+                CallError::resource_exhausted(error.to_string())
+            }
             DumpError::Panicked => CallError::internal(error.to_string()),
         });
     }

@@ -92,7 +92,7 @@ impl<B: Body<Data = Bytes, Error = CallError> + Unpin> Messages<B> {
                 self.reserve().await?;
             }
             if let Some(compressed) = self.compressed.take() {
-                return Ok(Some(self.complete(gzip::decompress(&compressed)?)));
+                return Ok(Some(self.complete(self.charged(gzip::decompress(&compressed)?))));
             }
 
             let frame = match self.frame_at_once().await {
@@ -142,9 +142,17 @@ impl<B: Body<Data = Bytes, Error = CallError> + Unpin> Messages<B> {
     /// Its client is not late anymore.
     fn complete(&mut self, message: Bytes) -> Bytes {
         if let Some(permit) = &mut self.permit {
-            permit.received();
+            permit.complete();
         }
         message
+    }
+
+    /// Charges a message that is not a part of a frame.
+    fn charged(&self, message: Bytes) -> Bytes {
+        match &self.inbox {
+            Some(inbox) => inbox.charged(message),
+            None => message,
+        }
     }
 
     /// The next frame, if it has arrived.
@@ -207,7 +215,7 @@ impl<B: Body<Data = Bytes, Error = CallError> + Unpin> Messages<B> {
         let mut message = std::mem::take(&mut self.partial).freeze();
         let is_compressed = message[0] != 0;
         message.advance(PREFIX_LEN_BYTES);
-        Ok(Some((is_compressed, message)))
+        Ok(Some((is_compressed, self.charged(message))))
     }
 
     /// Moves bytes from `chunk` to `partial` until it has `len_bytes`.
@@ -246,7 +254,7 @@ impl<B: Body<Data = Bytes, Error = CallError> + Unpin> Messages<B> {
 #[cfg(test)]
 mod tests {
     use super::{ENCODING, Messages};
-    use crate::budget::Requests;
+    use crate::budget::Budget;
     use crate::client::ClientId;
     use crate::connections::Connection;
     use crate::grpc::{CallError, Code};
@@ -316,7 +324,7 @@ mod tests {
     #[tokio::test]
     async fn unfinished_messages_take_no_more_than_their_budget() {
         const LEN_BYTES: u32 = 100_000;
-        let budget = Requests::new(150_000);
+        let budget = Budget::new(150_000);
         let begin = |client| {
             let body = Unfinished(Some([&[0], &LEN_BYTES.to_be_bytes()[..], &[7]].concat().into()));
             Messages::new(body, LEN_BYTES as usize)
@@ -344,7 +352,7 @@ mod tests {
     #[tokio::test]
     async fn a_long_message_has_its_memory_before_it_is_received() {
         const LEN_BYTES: usize = 100_000;
-        let budget = Requests::new(LEN_BYTES);
+        let budget = Budget::new(LEN_BYTES);
         let begin = || {
             let mut chunks =
                 vec![Bytes::from([&[0, 0][..], &(LEN_BYTES as u32).to_be_bytes()[1..]].concat())];
@@ -370,7 +378,7 @@ mod tests {
             let message = out.finish().unwrap();
             [&[1], &(message.len() as u32).to_be_bytes()[..], &message].concat()
         };
-        let budget = Requests::new(LEN_BYTES);
+        let budget = Budget::new(LEN_BYTES);
         let begin = |body: &[u8], encoding: &'static str| {
             let inbox = budget.inbox(ClientId::at(1, 1), Arc::new(Connection::none()));
             let headers = HeaderMap::from_iter([(

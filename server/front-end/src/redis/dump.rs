@@ -4,11 +4,12 @@
 //! and a [`SortedShard`] turns them into small pieces for the file.
 
 use crate::pipe::PipeWriter;
-use quorate_backup::{DumpWriter, ExportError, Scratch, SortedShard};
+use quorate_backup::{DumpWriter, ExportError, SHARD_SORT_MEMORY_BYTES, Scratch, SortedShard};
 use quorate_driver::{BackupFailure, BackupStep, Handle, Keyspace};
 use quorate_node::{shown_ahead_ms, wall_clock_ahead_ms};
 use quorate_redis_data::rdb::Flavor;
 use quorate_redis_data::{Dataset, PieceError, TransactionId, UnixMs};
+use quorate_redis_server::Memory;
 use quorate_table::{Snapshot, SnapshotCursor};
 use quorate_types::{Bytes, ShardSet};
 use std::collections::BTreeSet;
@@ -19,6 +20,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// How much of a replica of this node is read at a time.
 const CHUNK_LEN_BYTES: usize = 1 << 20;
+/// The memory of a dump: for sorting, for a chunk, and for the pipe to its client.
+const MEMORY_BYTES: usize = SHARD_SORT_MEMORY_BYTES as usize + 3 * CHUNK_LEN_BYTES;
 
 /// Why there is no dump file.
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +33,10 @@ pub(crate) enum DumpError {
     /// Another node may have enough memory and disk space.
     #[error("this member cannot create a snapshot: {0}")]
     NoRoom(PieceError),
+    #[error(
+        "this member has no memory for a snapshot at the moment: try again, or use another one"
+    )]
+    NoMemory,
     #[error("the snapshot failed on this member")]
     Panicked,
 }
@@ -51,12 +58,16 @@ impl From<PieceError> for DumpError {
 /// keys of all others.
 pub(crate) async fn dump(
     node: &Handle,
+    memory: &Memory,
     keyspace: &Keyspace,
     skipped_shards: BTreeSet<usize>,
     only_shards: Option<Vec<usize>>,
     flavor: Flavor,
     out: PipeWriter,
 ) -> Result<(), DumpError> {
+    // This comes first, so that no shard waits for it.
+    let _reserved = memory.reserve_later(MEMORY_BYTES).await.ok_or(DumpError::NoMemory)?;
+
     let replica = |shard: &usize| Some((*shard, keyspace.replica_rows(*shard)?));
     let mut replicas: Vec<_> = skipped_shards.iter().filter_map(replica).collect();
     let mut backup = keyspace.backup_without(skipped_shards);
@@ -64,6 +75,7 @@ pub(crate) async fn dump(
 
     let mut file = Box::new(Shards {
         node: node.clone(),
+        memory: memory.clone(),
         writer: blocking(move || DumpWriter::with_flavor(out, unix_now(), flavor)).await?,
         has_leader: keyspace.level().has_leader(),
         only_shards,
@@ -96,6 +108,7 @@ pub(crate) async fn dump(
 /// A file that gets the rows of one shard after the other.
 struct Shards {
     node: Handle,
+    memory: Memory,
     writer: DumpWriter<PipeWriter>,
     has_leader: bool,
     only_shards: Option<Vec<usize>>,
@@ -165,7 +178,8 @@ impl Shards {
             drop(next.map(|next| piece.split_off(next)));
             self.writer.add(&piece, shown_ahead_ms(ahead_ms))
         };
-        Ok(rows.finish(&mut self.decided, &|| self.node.has_spare_memory(), &mut write)?)
+        let has_spare_memory = || self.memory.try_reserve(CHUNK_LEN_BYTES).is_some();
+        Ok(rows.finish(&mut self.decided, &has_spare_memory, &mut write)?)
     }
 }
 

@@ -29,9 +29,7 @@ use quorate_node::declaration::{DATABASES_MAX, Durability, Level};
 use quorate_node::{RedisStatus, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::rdb::Flavor;
-use quorate_redis_data::{
-    Command, Lookups, Request, ResourceLimit, Response, ShardUsage, Watched, slots_of,
-};
+use quorate_redis_data::{Command, Lookups, Request, ResourceLimit, Response, Watched, slots_of};
 use quorate_redis_server::{
     Address, Client, CommandFailure, Config, DatabaseInfo, DumpFile, Homes, Info, Login, Memory,
     NodeInfo, ServeError, Session, ShardInfo, SlowLog, Store, Synced,
@@ -142,13 +140,12 @@ impl Inner {
         if status.role.is_none() { Some(self.handle.node_id()) } else { status.leader }
     }
 
-    fn usage(&self) -> Vec<ShardUsage> {
-        self.handle.redis_usage()
+    /// As [`Store::grows_here`].
+    fn grows_here(&self, keyspace: &Keyspace) -> bool {
+        let me = self.handle.node_id();
+        keyspace.declaration().needs_free_memory()
+            && keyspace.shards().all(|shard| shard.status().borrow().members.contains(me))
     }
-}
-
-fn evicts(keyspace: &Keyspace) -> bool {
-    !keyspace.declaration().needs_free_memory()
 }
 
 /// The shards that clients see. A keyspace without leaders looks like one shard, because every node
@@ -229,19 +226,6 @@ impl RedisStore {
 }
 
 impl RedisStore {
-    /// Measures the memory regularly if there are caches. They also grow on a node without clients.
-    pub(crate) async fn measure_for_caches(self, memory: Memory) {
-        let mut generations = self.inner.handle.generations();
-        loop {
-            if self.inner.handle.keyspaces().any(|keyspace| evicts(&keyspace)) {
-                memory.poll(std::time::Instant::now(), || self.usage());
-                tokio::time::sleep(Memory::INTERVAL).await;
-            } else if generations.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
     /// A session for an authenticated user who has no Redis connection. The quotas of keyspaces
     /// count `connection` instead.
     pub fn session_of(&self, principal: &Principal, connection: &Connection) -> RedisSession {
@@ -304,12 +288,11 @@ impl RedisSession {
                     return refusal;
                 }
             };
-        memory.poll(std::time::Instant::now(), || self.store.usage());
         let takes_memory = commands.iter().any(|command| command.spec().may_take_memory());
         if takes_memory
             && memory.is_full()
             && let Some(keyspace) =
-                self.databases.get(database).filter(|keyspace| !evicts(keyspace))
+                self.databases.get(database).filter(|keyspace| self.store.grows_here(keyspace))
         {
             record_out_of_memory(&self.store.handle, keyspace);
             return ResourceLimit::Memory.refusal();
@@ -420,7 +403,7 @@ impl Store for RedisStore {
         rights::accepts(self.inner.rules.local_view().auth(), login)
     }
 
-    async fn dump(&self, database: u16, only_led: bool) -> Result<DumpFile, Reply> {
+    async fn dump(&self, database: u16, only_led: bool, memory: Memory) -> Result<DumpFile, Reply> {
         let busy = |_| {
             Reply::error("TRYAGAIN this node is already sending other dump files: try again later")
         };
@@ -434,7 +417,7 @@ impl Store for RedisStore {
         let node = self.inner.handle.clone();
         let writing = tokio::spawn(async move {
             let _permit = permit;
-            let dumped = dump(&node, &keyspace, [].into(), led, Flavor::Redis, out).await;
+            let dumped = dump(&node, &memory, &keyspace, [].into(), led, Flavor::Redis, out).await;
             dumped.map_err(|error| match error {
                 DumpError::Backup(BackupFailure::Request(failure)) => {
                     CommandFailure::from(failure).reply()
@@ -445,12 +428,8 @@ impl Store for RedisStore {
         Ok(DumpFile { chunks, writing })
     }
 
-    fn usage(&self) -> Vec<ShardUsage> {
-        self.inner.usage()
-    }
-
-    fn evicts(&self, database: u16) -> bool {
-        self.current().get(database).is_some_and(evicts)
+    fn grows_here(&self, database: u16) -> bool {
+        self.current().get(database).is_none_or(|keyspace| self.inner.grows_here(keyspace))
     }
 
     fn is_cut_off(&self, database: u16) -> bool {

@@ -535,7 +535,7 @@ impl Rpc {
     /// Proposes a write when it is the client's turn.
     async fn send(&self, envelope: Envelope) -> Result<WriteResult, CallError> {
         let len_bytes = (self.request_len_bytes + WRITE_OVERHEAD_LEN_BYTES) as u64;
-        let _permit = self.memory_waiter().capacity(&self.server.writes, len_bytes).await?;
+        let _permit = self.memory_waiter().capacity(&self.server.stages.writes, len_bytes).await?;
         self.served
             .keyspace
             .execute(envelope, self.options)
@@ -560,7 +560,9 @@ impl Rpc {
             Cost { response_len_bytes, written_len_bytes: FIRST_WRITTEN_LEN_BYTES, ..SMALL };
         let mut permit = match returns_pairs(&envelope.command) {
             true => Some(
-                self.memory_waiter().capacity(&self.server.responses, response_len_bytes).await?,
+                self.memory_waiter()
+                    .capacity(&self.server.stages.responses, response_len_bytes)
+                    .await?,
             ),
             false => None,
         };
@@ -587,7 +589,8 @@ impl Rpc {
 
             let max_cost = with_margin(self.memory_waiter().measure(measure).await?, first);
             let len_bytes = memory_len_bytes(max_cost) - FIRST_WRITTEN_LEN_BYTES;
-            let larger = self.memory_waiter().capacity(&self.server.reads, len_bytes).await?;
+            let larger =
+                self.memory_waiter().capacity(&self.server.stages.reads, len_bytes).await?;
             (response, permit) = self
                 .send_large(Envelope { budget: Some(max_cost), ..envelope.clone() }, larger)
                 .await?;

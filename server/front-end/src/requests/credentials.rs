@@ -39,7 +39,7 @@ pub(crate) async fn authenticate(
         // What follows is measured for this user, from the next poll on.
         tokio::task::yield_now().await;
     } else if !auth.is_enabled() {
-        server.connection.assign(Owner::Anybody);
+        server.connection.assign(Owner::Anybody).expect("only users have a share");
     }
     Ok(principal)
 }

@@ -52,7 +52,7 @@ pub async fn to_parse(
         return Ok(body);
     }
     let permit = MemoryWaiter { server, timeout: CAPACITY_TIMEOUT }
-        .capacity(&server.decoded, parsed_len_bytes as u64)
+        .capacity(&server.stages.decoded, parsed_len_bytes as u64)
         .await;
     Ok(permit.map_err(|_| json_error(ErrorCode::Overloaded, "too many requests"))?.keep(body))
 }

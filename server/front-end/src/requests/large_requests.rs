@@ -80,9 +80,12 @@ impl MemoryWaiter<'_> {
     pub async fn capacity(self, budget: &Budget, len_bytes: u64) -> Result<Permit, CallError> {
         // Memory is usually available, and a timer is expensive.
         if let Some(permit) = budget.take_now(self.server.client_id(), len_bytes) {
-            return Ok(permit);
+            return Ok(permit.paid_by(&self.server.connection));
         }
-        let permit = budget.take(self.server.client_id(), len_bytes);
+
+        let permit = async {
+            budget.take(self.server.client_id(), len_bytes).await.paid_by(&self.server.connection)
+        };
         tokio::time::timeout(self.timeout, permit).await.map_err(|_| {
             // A shorter deadline is the client's choice.
             let is_refusal = self.timeout >= Duration::from_secs(1);
@@ -102,7 +105,7 @@ impl MemoryWaiter<'_> {
         let estimate = reading.estimate();
         if estimate.is_none() {
             let longest = self.server.options.max_request_len_bytes.min(UNKNOWN_LEN_BYTES) as u64;
-            let permit = self.capacity(&self.server.responses, longest).await?;
+            let permit = self.capacity(&self.server.stages.responses, longest).await?;
             match reading.run(SMALL) {
                 Ok(output) => return Ok((output, permit)),
                 Err(ReadFailure::Failed(status)) => return Err(status),
@@ -165,7 +168,8 @@ impl MemoryWaiter<'_> {
         len_bytes: u64,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<(T, Permit), CallError> {
-        let permit = self.capacity(&self.server.reads, len_bytes.max(THREAD_LEN_BYTES)).await?;
+        let permit =
+            self.capacity(&self.server.stages.reads, len_bytes.max(THREAD_LEN_BYTES)).await?;
         let working = tokio::task::spawn_blocking(move || (work(), permit));
         working.await.map_err(|_| CallError::internal("the read failed on this member"))
     }

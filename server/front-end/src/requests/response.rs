@@ -1,7 +1,5 @@
 //! Handles one call, from its HTTP request to its HTTP response.
 
-use crate::budget::SHORT_LEN_BYTES;
-use crate::client::Open;
 use crate::error;
 use crate::grpc::{
     Body, CallError, Code, Handled, Incoming, Messages, OPERATION_LEN_BYTES, Reply, Status,
@@ -19,8 +17,6 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use prost::Message;
 use quorate_kv::{OPERATIONS_MAX, Refusal};
-use quorate_node::RefusalCause;
-use quorate_redis_server::Charge;
 use quorate_types::Bytes;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -32,8 +28,6 @@ const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 const TXN_DECODED_AT_ONCE_LEN_BYTES: usize = 64 << 10;
 /// A transaction with up to this number of operations needs no budget.
 const FREE_OPERATIONS: usize = 16;
-/// The charge for a call includes a message of this length.
-const FREE_LEN_BYTES: usize = 2 << 10;
 
 /// A response in progress.
 pub type PendingResponse = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
@@ -72,7 +66,7 @@ async fn exchange(
     request: Request<Incoming>,
     handle: Handler,
 ) -> Response<Body> {
-    let Some(open) = charged(&server, server.client.open_call(), &request) else {
+    let Some(open) = server.client.open_call() else {
         return too_many(&server, method);
     };
 
@@ -102,7 +96,6 @@ async fn exchange(
             }
 
             len_bytes = bytes.len();
-            let _charge = charge_message(&server, len_bytes)?;
             exchange.waits_since =
                 Some(if messages.has_waited() { Instant::now() } else { started });
             call.request_len_bytes = len_bytes;
@@ -125,7 +118,8 @@ async fn exchange(
             exchange.succeeded(len_bytes + frame.len());
             handled.sent(frame.len());
             handled.with(Code::Ok);
-            let permit = permit.unwrap_or_else(|| server.responses.charge(server.client_id(), 1));
+            let permit =
+                permit.unwrap_or_else(|| server.stages.responses.charge(server.client_id(), 1));
             let frame = permit.hold(frame, &server.connection);
             let body = Body::Unary { frame: Some(frame), trailers: Some(ok_trailers()) };
             with_write_session(respond(body, session), write_session)
@@ -142,22 +136,6 @@ fn with_write_session(
         response.headers_mut().insert(numbered::HEADER, id);
     }
     response
-}
-
-fn charged(server: &Server, open: Option<Open>, request: &Request<Incoming>) -> Option<Open> {
-    Some(open?.with(server.charge_request(request.headers())?))
-}
-
-/// Charges a short message to its user, because it may have been much shorter before it was
-/// unpacked. A long message has reserved memory from a budget instead.
-fn charge_message(server: &Server, len_bytes: usize) -> Result<Option<Charge>, CallError> {
-    if !(FREE_LEN_BYTES..=SHORT_LEN_BYTES).contains(&len_bytes) {
-        return Ok(None);
-    }
-    match server.connection.holder.try_charge(2 * len_bytes) {
-        Some(charge) => Ok(Some(charge)),
-        None => Err(error::overloaded().caused_by(RefusalCause::Quota)),
-    }
 }
 
 fn is_long_txn(request: &Bytes) -> bool {
@@ -187,7 +165,7 @@ async fn handle_long_txn(call: Rpc, bytes: Bytes, handle: Handler) -> Result<Rep
 
     let permit = call
         .memory_waiter()
-        .capacity(&call.server.decoded, operations as u64 * OPERATION_LEN_BYTES)
+        .capacity(&call.server.stages.decoded, operations as u64 * OPERATION_LEN_BYTES)
         .await?;
     let (handling, _permit) = run(is_long, move || (handle(call, bytes), permit)).await?;
     handling.await
@@ -218,7 +196,7 @@ where
     F: FnOnce(Rpc, Messages<Incoming>) -> R,
     R: Future<Output = Result<Streamed, CallError>>,
 {
-    let Some(open) = charged(&server, server.client.open_stream(), &request) else {
+    let Some(open) = server.client.open_stream() else {
         return too_many(&server, method);
     };
     let handled = Handled::new(server.counters.clone(), method, open);
@@ -246,7 +224,7 @@ where
 }
 
 /// Rejects a call of a client that has too many open calls.
-fn too_many(server: &Server, method: Method) -> Response<Body> {
+pub fn too_many(server: &Server, method: Method) -> Response<Body> {
     let status = Status::from(error::overloaded());
     server.counters.started(method);
     server.counters.handled(method, status.code(), Duration::ZERO);

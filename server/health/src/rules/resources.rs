@@ -103,7 +103,7 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
     let memory = &status.memory;
     let limited = names(keyspaces, Keyspace::needs_memory);
     let resident = memory.resident_bytes.unwrap_or(0);
-    let evictable = status.evictable_bytes();
+    let kept_bytes = memory.counted_bytes().saturating_sub(status.evictable_bytes());
     let max = memory.max_bytes.filter(|_| !limited.is_empty());
     let raise = |finding: Finding| {
         let finding = finding.affecting(limited.iter().copied());
@@ -118,6 +118,18 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
         finding.fix(format!("redis-cli config set maxmemory {higher}"), advice)
     };
     let usage = |limit| format!("it uses {} of {}", bytes(resident), bytes(limit));
+
+    if let Some(max) = memory.max_bytes.filter(|_| memory.was_unaccounted) {
+        let problem = format!(
+            "{name} has used much more memory than its data and its pool explain: {}.",
+            usage(max)
+        );
+        let severity = if memory.is_full { Severity::Critical } else { Severity::Warning };
+        let finding = Finding::new(Kind::MemoryUnaccounted, severity, problem)
+            .impact("While that lasts, it refuses writes that add data, and closes connections.")
+            .fix("quorate status --usage", format!("if it stays so, restart {name}; report it"));
+        return Some(finding.affecting(limited.iter().copied()));
+    }
 
     if let Some(max) = max.filter(|_| memory.is_full) {
         let problem = format!("{name} has reached its memory limit: {}.", usage(max));
@@ -151,7 +163,7 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
     // Data that can be evicted does not count, because it causes no refusals.
     let max = max?;
     let state = match memory.full_in_s {
-        _ if reaches(resident.saturating_sub(evictable), ALMOST_PERCENT, max) => "near",
+        _ if reaches(kept_bytes, ALMOST_PERCENT, max) => "near",
         Some(_) => "approaching",
         None => return None,
     };

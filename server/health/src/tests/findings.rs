@@ -116,6 +116,13 @@ const CASES: &[Case] = &[
     (|world| world.node(2).memory.max_bytes = Some(GB + 1), "warning memory-almost-full n2"),
     (|world| world.node(2).memory.limit_bytes = Some(GB + 1), "warning memory-almost-full n2"),
     (|world| world.node(2).memory.is_full = true, "critical memory-full n2"),
+    (
+        |world| {
+            world.node(2).memory.max_bytes = Some(4 * GB);
+            world.node(2).memory.was_unaccounted = true;
+        },
+        "warning memory-unaccounted n2",
+    ),
     (|world| limit_players(world, 6_500), "warning memory-almost-full players"),
     (|world| limit_players(world, 5_900), "critical memory-full players"),
     (

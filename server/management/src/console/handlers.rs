@@ -17,7 +17,6 @@ use quorate_front_end::overviews::EncodedOverview;
 use quorate_front_end::page::Page;
 use quorate_front_end::server::Server;
 use quorate_http::{JSON, response, text_response};
-use quorate_redis_server::Charge;
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -94,23 +93,20 @@ pub(crate) async fn overview(caller: Caller, _: Parts) -> Page {
 
 /// An endless response with the overview once per second, as server-sent events. It ends when the
 /// user may no longer see it.
-pub fn stream(caller: Caller, charge: Charge) -> Response<Body> {
-    let events =
-        stream::unfold((caller, charge, false), async |(caller, mut charge, has_begun)| {
-            if has_begun {
-                let mut stopping = caller.server.stopping();
-                tokio::select! {
-                    () = tokio::time::sleep(INTERVAL) => {}
-                    () = stopping.raised() => return None,
-                }
-                caller.check(Right::Observer).ok()?;
+pub fn stream(caller: Caller) -> Response<Body> {
+    let events = stream::unfold((caller, false), async |(caller, has_begun)| {
+        if has_begun {
+            let mut stopping = caller.server.stopping();
+            tokio::select! {
+                () = tokio::time::sleep(INTERVAL) => {}
+                () = stopping.raised() => return None,
             }
-            let overview = newest(&caller).await;
-            let event = Bytes::from([b"data: ", &overview[..], b"\n\n"].concat());
-            // HTTP/2 keeps an event until the client reads it.
-            charge.set(charge.len_bytes().max(2 * event.len()));
-            Some((Ok::<_, Infallible>(Frame::data(event)), (caller, charge, true)))
-        });
+            caller.check(Right::Observer).ok()?;
+        }
+        let overview = newest(&caller).await;
+        let event = Bytes::from([b"data: ", &overview[..], b"\n\n"].concat());
+        Some((Ok::<_, Infallible>(Frame::data(event)), (caller, true)))
+    });
     let mut response = Response::new(Body::Generated(Box::pin(StreamBody::new(events))));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));

@@ -20,6 +20,7 @@ use quorate_front_end::page::Page;
 use quorate_front_end::sagas::{SagaCounters, Sagas};
 use quorate_front_end::server::{Served, Server};
 use quorate_http::{MetricsText, Response};
+use quorate_redis_server::Purpose;
 use quorate_types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -314,14 +315,14 @@ fn connections(text: &mut MetricsText, server: &Server) {
     text.counter("quorate_client_connections_stalled_total", help, connections.stalled());
     let help = "Logins with a wrong name or password, over all protocols.";
     text.counter("quorate_client_failed_logins_total", help, responses.failed_logins());
-    let name = "quorate_client_memory_bytes";
-    text.family(
-        name,
-        "gauge",
-        "Memory for requests, and for responses that clients have not read, on this port.",
-    );
-    for (purpose, len_bytes) in server.held_len_bytes() {
-        text.sample(name, &[("purpose", purpose)], len_bytes);
+
+    let pool = server.options.memory.pool();
+    let help = "The memory for everything but data. It shrinks as the data grows.";
+    text.gauge("quorate_memory_pool_bytes", help, pool.len_bytes());
+    let name = "quorate_memory_pool_used_bytes";
+    text.family(name, "gauge", "The parts of that which are in use.");
+    for purpose in Purpose::ALL {
+        text.sample(name, &[("purpose", purpose.name())], pool.held_bytes(purpose));
     }
 }
 

@@ -19,7 +19,7 @@ use quorate_health::status::{
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
 use quorate_membership::{ClusterMetadata, Task, Withheld};
 use quorate_os::{Process, available_memory_bytes};
-use quorate_redis_server::{AccountUsage, Store};
+use quorate_redis_server::{AccountUsage, Purpose};
 use quorate_types::Lock;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -296,8 +296,7 @@ fn disk(handle: &Handle) -> DiskStatus {
 
 fn memory(server: &Server) -> MemoryStatus {
     let limit = &server.options.memory;
-    // Otherwise, only requests measure it.
-    limit.poll(std::time::Instant::now(), || server.redis.usage());
+    let process = Process::current().memory().ok();
     let mut accounts = limit.accounts().usage();
     accounts.sort_by_key(|account| std::cmp::Reverse(account.held_bytes));
     let user = |account: &AccountUsage| UserUsage {
@@ -306,14 +305,19 @@ fn memory(server: &Server) -> MemoryStatus {
         memory_bytes: account.held_bytes as u64,
     };
     MemoryStatus {
-        resident_bytes: Process::current().memory().ok().map(|memory| memory.resident_bytes),
+        resident_bytes: process.map(|memory| memory.resident_bytes),
+        footprint_bytes: limit.footprint_bytes(),
+        was_unaccounted: limit.was_unexplained(),
         limit_bytes: available_memory_bytes(),
         max_bytes: Some(limit.max()).filter(|max| *max > 0),
         is_full: limit.is_full() || server.handle.own_memory_is_full(),
         full_in_s: None,
-        data_bytes: server.redis.usage().iter().map(|shard| shard.len_bytes).sum(),
+        data_bytes: server.handle.redis_usage().iter().map(|shard| shard.len_bytes).sum(),
         storage_bytes: server.handle.storage_memory_bytes(),
-        request_bytes: server.held_len_bytes().iter().map(|(_, len_bytes)| len_bytes).sum(),
+        program_bytes: process.and_then(|memory| memory.file_bytes),
+        copy_room_bytes: server.handle.capacity().free_bytes,
+        pool_bytes: limit.pool().len_bytes() as u64,
+        work_bytes: limit.pool().held_bytes(Purpose::Work) as u64,
         client_bytes: accounts.iter().map(|account| account.held_bytes as u64).sum(),
         users: accounts.iter().take(10).map(user).collect(),
     }

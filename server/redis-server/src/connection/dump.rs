@@ -47,11 +47,15 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 "TRYAGAIN this user is already reading another dump file: try again later",
             ));
         }
-        let mut dump =
-            match self.store.dump(self.state.database, self.state.port.config.redirects).await {
-                Ok(dump) => dump,
-                Err(refusal) => return Some(refusal),
-            };
+        let config = &self.state.port.config;
+        let mut dump = match self
+            .store
+            .dump(self.state.database, config.redirects, config.memory.clone())
+            .await
+        {
+            Ok(dump) => dump,
+            Err(refusal) => return Some(refusal),
+        };
 
         // Most errors come before the first chunk, and can still be a reply.
         let mut content = Vec::new();

@@ -1,7 +1,7 @@
 //! Authentication and protocol version: `AUTH`, `HELLO`, `KEYSPACE`, `RESET`.
 
 use super::{Connection, buffer_limits, limits};
-use crate::accounts::Owner;
+use crate::accounts::{ConnectionLimit, Owner};
 use crate::commands::server::COMPATIBILITY_VERSION;
 use crate::commands::{client, is, syntax_error};
 use crate::store::{AuthFailure, Session, Store};
@@ -72,17 +72,13 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
             Err(AuthFailure::CommandFailure(failure)) => return Err(failure.reply()),
         }
-        self.begin_session();
-        if self.state.is_closing {
-            Err(Reply::error(
-                "ERR max number of clients reached: this user has its share of maxclients",
-            ))
-        } else {
-            Ok(())
-        }
+        self.begin_session().map_or(Ok(()), |limit| {
+            Err(Reply::error(format!("ERR max number of clients reached: {limit}")))
+        })
     }
 
-    pub(super) fn begin_session(&mut self) {
+    /// Returns the limit that closes the connection, if its user has too many.
+    pub(super) fn begin_session(&mut self) -> Option<ConnectionLimit> {
         self.wire.input.set_limits(limits(&self.state, &self.session));
         self.wire.buffer_limits = buffer_limits(&self.session);
         self.note_user();
@@ -92,7 +88,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Owner::Anybody
         };
         let clients_max = self.state.port.changeable.clients_max.load(Ordering::Relaxed);
-        if !self.state.connected().holder.assign(owner, clients_max) {
+        let refusal = self.state.connected().holder.assign(owner, clients_max).err();
+        if refusal.is_some() {
             self.state.is_closing = true;
             self.session.on_too_many_connections();
         }
@@ -101,6 +98,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         // They were checked for the previous user.
         self.subscriptions.iter_mut().for_each(|subscriptions| subscriptions.rules = u64::MAX);
         self.follow_homes();
+        refusal
     }
 
     /// Uses the keyspace of the session, if that has changed.

@@ -19,7 +19,9 @@ use crate::accounts::Charge;
 use crate::client_memory::MemoryGuard;
 use crate::commands::{client, cluster, config, is, unsupported};
 use crate::failure::CommandFailure;
+use crate::memory::Reserved;
 use crate::outages;
+use crate::pool::WRITE_COPIES;
 use crate::refused_watches::RefusedWatches;
 use crate::server_command::{Run, ServerCommand, Step, flag};
 use crate::state::{ConnectionState, ReplyMode};
@@ -53,6 +55,8 @@ const BATCH_KEPT_MAX: usize = 32;
 const SHORT_LEN_BYTES: usize = 16 << 10;
 /// The maximum size of the requests in a batch. The last one can exceed it.
 const BATCH_LEN_MAX_BYTES: usize = 1 << 20;
+/// From this size on, writes reserve memory for their copies.
+const LARGE_WRITE_LEN_BYTES: usize = 256 << 10;
 
 /// A request that may have to wait for the batch.
 enum Next {
@@ -221,14 +225,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.now
     }
 
-    /// Measures the memory of the process, if that is due.
-    fn measure_memory(&self) {
-        self.state.port.config.memory.poll(self.now, || self.store.usage());
-    }
-
     /// Whether this node has no memory for more data in this database.
     fn is_full(&self, database: u16) -> bool {
-        self.state.port.config.memory.is_full() && !self.store.evicts(database)
+        self.state.port.config.memory.is_full() && self.store.grows_here(database)
     }
 
     /// Adds a command to the batch or the transaction, unless it needs more.
@@ -260,10 +259,6 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Some(Next::Refuse(moved));
         }
 
-        // The first of several writes in a row measures for all of them.
-        if !spec.is_read() && self.batch.last().is_none_or(|last| last.spec().is_read()) {
-            self.measure_memory();
-        }
         if self.is_full(database) {
             if spec.may_take_memory() {
                 self.store.on_out_of_memory(database);
@@ -367,7 +362,6 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return self.refuse(&refusal).await;
         }
 
-        self.measure_memory();
         if command.flags & flag::DENYOOM != 0 && self.is_full(self.state.database) {
             self.store.on_out_of_memory(self.state.database);
             return self.refuse(&ResourceLimit::Memory.refusal()).await;
@@ -571,7 +565,6 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
         }
         changes.apply(&self.state.port);
-        self.measure_memory();
         Ok(Reply::OK)
     }
 
@@ -613,8 +606,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.session.list_only_own_shards(self.state.is_cluster_client());
 
         let mut batch = std::mem::take(&mut self.batch);
-        let _charge = match self.charge_arguments(&batch) {
-            Ok(charge) => charge,
+        let _memory = match self.memory_for(&batch).await {
+            Ok(memory) => memory,
             Err(failure) => {
                 self.write_replies(Err(failure), count).await?;
                 return Ok(());
@@ -660,6 +653,25 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             batch = again.split_off(replied);
         }
         Ok(())
+    }
+
+    /// Takes the memory that the store needs for these commands. Large writes wait for it.
+    #[inline]
+    async fn memory_for(
+        &mut self,
+        commands: &[Command],
+    ) -> Result<(Option<Charge>, Option<Reserved>), CommandFailure> {
+        let charge = self.charge_arguments(commands)?;
+        let writes = commands.iter().filter(|command| command.spec().may_take_memory());
+        let written_bytes: usize = writes.flat_map(Command::arguments).map(Bytes::len).sum();
+        if written_bytes < LARGE_WRITE_LEN_BYTES {
+            return Ok((charge, None));
+        }
+
+        self.is_now_fresh = false;
+        let memory = &self.state.port.config.memory;
+        let reserved = Box::pin(memory.reserve_later(WRITE_COPIES * written_bytes)).await;
+        Ok((charge, Some(reserved.ok_or(CommandFailure::NoMemory)?)))
     }
 
     /// Charges the memory that the store needs for the arguments of a long request.

@@ -191,7 +191,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             ));
         }
         if self.wire.topics_len_bytes + topics.iter().map(memory_bytes).sum::<usize>()
-            > self.state.port.held_len_max_bytes() / 2
+            > self.state.port.config.memory.pool().len_bytes() / 2
         {
             return Some(Reply::error("ERR too many subscriptions"));
         }

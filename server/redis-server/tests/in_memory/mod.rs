@@ -7,11 +7,11 @@ use quorate_redis_data::pubsub::{
 };
 use quorate_redis_data::{
     Command, DATABASES_DEFAULT, Dataset, Effect, Evaluated, Outcome, Request, Response, SLOTS,
-    ShardUsage, Transaction, UnixMs, Waiting, Watched,
+    Transaction, UnixMs, Waiting, Watched,
 };
 use quorate_redis_server::{
-    Address, AuthFailure, Client, CommandFailure, DatabaseInfo, DumpFile, Info, Login, NodeInfo,
-    Quorum, Session, ShardInfo, Store,
+    Address, AuthFailure, Client, CommandFailure, DatabaseInfo, DumpFile, Info, Login, Memory,
+    NodeInfo, Quorum, Session, ShardInfo, Store,
 };
 use quorate_resp::Reply;
 use quorate_types::{Lock, RequestFailure};
@@ -446,18 +446,14 @@ impl Store for InMemory {
         true
     }
 
-    async fn dump(&self, _database: u16, _only_led: bool) -> Result<DumpFile, Reply> {
+    async fn dump(&self, _database: u16, _only_led: bool, _: Memory) -> Result<DumpFile, Reply> {
         let (sender, chunks) = tokio::sync::mpsc::channel(1);
         sender.try_send("REDIS".into()).expect("it has room");
         Ok(DumpFile { chunks, writing: tokio::spawn(async { Ok(()) }) })
     }
 
-    fn usage(&self) -> Vec<ShardUsage> {
-        vec![ShardUsage { len_bytes: self.inner.hold().dataset.memory_bytes(), cache: None }]
-    }
-
-    fn evicts(&self, _database: u16) -> bool {
-        false
+    fn grows_here(&self, _database: u16) -> bool {
+        true
     }
 
     fn is_cut_off(&self, database: u16) -> bool {

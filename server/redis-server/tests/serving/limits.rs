@@ -133,7 +133,8 @@ fn a_client_that_reads_no_replies_is_not_read_either() {
 
 #[test]
 fn the_client_with_the_most_memory_is_closed() {
-    let server = Server::start(Config { memory: Memory::new(64 << 20), ..Config::default() }, None);
+    let memory = Memory::with_pool(16 << 20);
+    let server = Server::start(Config { memory, ..Config::default() }, None);
     let mut small = server.connect();
     let mut large = server.connect();
     let echo = |len: usize| format!("*2\r\n$4\r\nECHO\r\n${len}\r\n{}\r\n", "x".repeat(len));

@@ -15,10 +15,10 @@ use crate::databases::undo::Savepoint;
 use crate::databases::usage::Measure;
 use crate::databases::wall_clock::WallClock;
 use crate::interpreter::Interpreter;
-use crate::limits::cache_budget::ProcessMemory;
 use crate::limits::eviction_policy::Eviction;
+use crate::limits::node_memory::MemoryMeter;
 use crate::limits::request_budget::{ELEMENT_LEN_BYTES, RequestBudget, RequestLimit};
-use crate::limits::write_limits::{MemoryMeter, WriteLimits};
+use crate::limits::write_limits::WriteLimits;
 use crate::lua::{Libraries, Supervisor};
 use crate::published::Published;
 use crate::pubsub::{Message, Notifications, SubscriberInterest};
@@ -457,10 +457,9 @@ impl Dataset {
     /// # Errors
     /// The reply that replaces the last of them. Its command must be undone.
     pub fn check_replies(&self, memory_bytes: usize) -> Result<(), Reply> {
-        let process = self.budget.meter().and_then(|meter| meter.last_measured());
-        match process.map(ProcessMemory::replies_max_bytes) {
-            Some(max_bytes) if memory_bytes > max_bytes => Err(Reply::error(format!(
-                "TOOLARGE nothing was done: the reply needs more than {} MiB, a fifth of maxmemory. Request less at a time",
+        match self.budget.meter().and_then(|meter| meter.request_max_bytes()) {
+            Some(max_bytes) if memory_bytes as u64 > max_bytes => Err(Reply::error(format!(
+                "TOOLARGE nothing was done: the reply needs more than the {} MiB of memory that this node allows. Request less at a time",
                 max_bytes >> 20
             ))),
             _ => Ok(()),
@@ -477,9 +476,7 @@ impl Dataset {
 
     /// Ends the request that began with [`RequestBudget::begin`].
     pub(crate) fn end_request(&self) {
-        self.budget.end(|| {
-            if self.slots().is_some() { self.write_limits.grown_bytes(&self.state) } else { 0 }
-        });
+        self.budget.end(|| self.write_limits.grown_bytes(&self.state));
     }
 
     /// The effects from now on become one entry of the log. Commands that exceed its size fail.

@@ -98,10 +98,9 @@ pub use limits::cache_budget::{
     CacheBudget, CacheShare, CacheUsage, ProcessMemory, ShardUsage, usable_memory_bytes,
 };
 pub use limits::eviction_policy::{Eviction, EvictionPolicy};
+pub use limits::node_memory::{Footprint, MemoryMeter};
 pub use limits::request_budget::RequestLimit;
-pub use limits::write_limits::{
-    ENTRY_LEN_MAX_BYTES, MemoryMeter, Reservations, VALUE_LEN_MAX_BYTES,
-};
+pub use limits::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 pub use number::{add_decimals, parse_score};
 pub use pieces::{PieceError, Pieces, Sort, SortPair, SortedPairs};
 pub use refusal::{Lacking, Refusal};

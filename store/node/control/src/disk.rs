@@ -14,6 +14,7 @@ use crate::incoming::IncomingShards;
 use crate::memory::{Measurement, Memory};
 use quorate_membership::ClusterMetadata;
 use quorate_node::{Room, Rooms};
+use quorate_redis_data::Footprint;
 use quorate_types::{GroupId, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -145,11 +146,11 @@ impl Disks {
         self.update_rooms();
     }
 
-    /// Records a measurement of this node's memory. Returns its allowance beyond its limit.
-    pub(crate) fn on_memory(&mut self, measurement: Measurement<'_>, may_pause: bool) -> u64 {
-        let allowance_bytes = self.memory.on_measured(measurement, may_pause);
+    /// Records a measurement of this node's memory.
+    pub(crate) fn on_memory(&mut self, measurement: Measurement<'_>, may_pause: bool) -> Footprint {
+        let footprint = self.memory.on_measured(measurement, may_pause);
         self.update_rooms();
-        allowance_bytes
+        footprint
     }
 
     /// Decides which shards may move to this node. `held_bytes` returns the size of a shard in the

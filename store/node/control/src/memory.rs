@@ -12,7 +12,7 @@
 //! Source: ADR 74.
 
 use quorate_node::Room;
-use quorate_redis_data::{ProcessMemory, ShardUsage, usable_memory_bytes};
+use quorate_redis_data::{Footprint, ProcessMemory, ShardUsage, usable_memory_bytes};
 use quorate_types::bug;
 
 /// New data explains at most this many times its size in new memory.
@@ -33,6 +33,8 @@ pub struct Measurement<'a> {
     pub process: Option<ProcessMemory>,
     /// What its machine or container has, if that is known.
     pub available_bytes: Option<u64>,
+    /// The part of the process that its clients hold.
+    pub client_bytes: u64,
     pub shards: &'a [ShardUsage],
 }
 
@@ -54,23 +56,29 @@ impl Memory {
         self.room
     }
 
-    /// `may_pause` says whether a quorum of other members has clearly more room. Returns how far
-    /// writes may take the process beyond its limit.
-    pub fn on_measured(&mut self, measurement: Measurement<'_>, may_pause: bool) -> u64 {
-        let Measurement { process, available_bytes, shards } = measurement;
+    /// `may_pause` says whether a quorum of other members has clearly more room.
+    pub fn on_measured(&mut self, measurement: Measurement<'_>, may_pause: bool) -> Footprint {
+        let Measurement { process, available_bytes, client_bytes, shards } = measurement;
         let Some(ProcessMemory { max, used }) = process else {
             *self = Memory::default();
-            return 0;
+            return Footprint { available_bytes, ..Footprint::default() };
         };
 
         let evictable = evictable_bytes(shards);
         let data: u64 = shards.iter().map(|shard| shard.len_bytes).sum();
         let kept = data - evictable;
-        let footprint = self.footprint(data, used).saturating_sub(evictable);
+        let len_bytes = self.footprint(data, used, client_bytes);
+        let footprint = len_bytes.saturating_sub(evictable);
+        let result = Footprint {
+            len_bytes,
+            evictable_bytes: evictable,
+            allowance_bytes: 0,
+            available_bytes,
+        };
 
         if kept == 0 || footprint <= max / 16 * AMPLE_SIXTEENTHS {
             *self = Memory { explained: self.explained, ..Memory::default() };
-            return 0;
+            return result;
         }
 
         // An operator may have set the limit close to what the machine has.
@@ -96,19 +104,20 @@ impl Memory {
 
         // With a tiny limit, an operator asks for refusals, as in Redis.
         if !may_pause || max < footprint / 16 {
-            return 0;
+            return result;
         }
         // Even far beyond its limit, the node must grow a little to reach its pause. And a leader
         // refuses a write some time before the memory is used up.
         let goal = pause_at.max(footprint);
-        (goal + goal / 16).min(usable) - max
+        Footprint { allowance_bytes: (goal + goal / 16).min(usable) - max, ..result }
     }
 
     /// How much data can arrive at once. `None` if the node has no limit.
     pub fn free_bytes(&mut self, measurement: Measurement<'_>) -> Option<u64> {
-        let Measurement { process, available_bytes, shards } = measurement;
+        let Measurement { process, available_bytes, client_bytes, shards } = measurement;
         let ProcessMemory { max, used } = process?;
-        let footprint = self.footprint(shards.iter().map(|shard| shard.len_bytes).sum(), used);
+        let data = shards.iter().map(|shard| shard.len_bytes).sum();
+        let footprint = self.footprint(data, used, client_bytes);
         let kept = footprint.saturating_sub(evictable_bytes(shards));
 
         // Caches shrink only afterwards, so the machine must hold them for a moment.
@@ -117,14 +126,23 @@ impl Memory {
     }
 
     /// The part of a process of this size that is due to its data.
-    fn footprint(&mut self, data: u64, process: u64) -> u64 {
+    fn footprint(&mut self, data: u64, process: u64, client_bytes: u64) -> u64 {
         bug!(BUFFERS_COUNT_AS_DATA, return process);
         let (data_then, process_then) = self.explained.unwrap_or((data, process));
-        let explained = match data.checked_sub(data_then) {
-            Some(growth) => process_then.saturating_add(growth.saturating_mul(OVERHEAD_MAX)),
+        let (least, explained) = match data.checked_sub(data_then) {
+            Some(growth) => {
+                let most = process_then.saturating_add(growth.saturating_mul(OVERHEAD_MAX));
+                (process_then.saturating_add(growth), most)
+            }
             // The process keeps the memory of deleted data, and uses it again.
-            None => scale(process_then, data, data_then),
+            None => {
+                let left = scale(process_then, data, data_then);
+                (left, left)
+            }
         };
+
+        // Clients are charged estimates, which must not hide the data.
+        let process = process.saturating_sub(client_bytes).max(least.min(process));
 
         // Once the allocator has returned most of it, the old measurement says nothing any more.
         if process <= explained.max(process_then / 2) {
@@ -157,6 +175,7 @@ mod tests {
             Measurement {
                 process: Some(ProcessMemory { max: 1_600, used }),
                 available_bytes: Some(2_133),
+                client_bytes: 0,
                 shards: &[
                     ShardUsage { len_bytes: kept, cache: None },
                     ShardUsage { len_bytes: cached, cache },
@@ -198,6 +217,20 @@ mod tests {
     }
 
     #[test]
+    fn the_memory_of_clients_never_counts() {
+        let mut memory = Memory::default();
+        let mut footprint = |len_bytes, used, client_bytes| {
+            let process = Some(ProcessMemory { max: 1_600, used });
+            let shards = &[ShardUsage { len_bytes, cache: None }];
+            let measurement = Measurement { process, available_bytes: None, client_bytes, shards };
+            memory.on_measured(measurement, false).len_bytes
+        };
+        assert_eq!(footprint(1_000, 1_200, 0), 1_200);
+        assert_eq!(footprint(1_110, 2_000, 660), 1_340);
+        assert_eq!(footprint(1_120, 2_000, 1_900), 1_350, "they hide no data");
+    }
+
+    #[test]
     fn deleted_data_makes_room_although_the_process_keeps_its_size() {
         check(false, &[(1_200, 1_700, Low), (1_100, 1_700, Tight), (600, 1_700, Ample)]);
         check(false, &[(1_200, 1_700, Low), (600, 1_700, Ample), (1_200, 1_700, Low)]);
@@ -229,8 +262,9 @@ mod tests {
         let allowance = |max, used, may_pause| {
             let shards = &[ShardUsage { len_bytes: 1_000, cache: None }];
             let process = Some(ProcessMemory { max, used });
-            let measurement = Measurement { process, available_bytes: None, shards };
-            Memory::default().on_measured(measurement, may_pause)
+            let measurement =
+                Measurement { process, available_bytes: None, client_bytes: 0, shards };
+            Memory::default().on_measured(measurement, may_pause).allowance_bytes
         };
         assert_eq!([allowance(1_600, 1_500, true), allowance(1_600, 1_500, false)], [312, 0]);
         assert_eq!([allowance(1_600, 3_200, true), allowance(1, 3_200, true)], [1_800, 0]);
@@ -241,7 +275,9 @@ mod tests {
         let mut memory = Memory::default();
         let shards = &[ShardUsage { len_bytes: 1_000, cache: None }];
         let process = Some(ProcessMemory { max: 1_600, used: 1_650 });
-        memory.on_measured(Measurement { process, available_bytes: Some(1_600), shards }, false);
+        let available_bytes = Some(1_600);
+        memory
+            .on_measured(Measurement { process, available_bytes, client_bytes: 0, shards }, false);
         assert_eq!(memory.room(), Low);
     }
 
@@ -255,7 +291,8 @@ mod tests {
             ];
             let process = Some(ProcessMemory { max: 1_600, used: kept + cached });
             let available_bytes = Some(2_048);
-            Memory::default().free_bytes(Measurement { process, available_bytes, shards })
+            let measurement = Measurement { process, available_bytes, client_bytes: 0, shards };
+            Memory::default().free_bytes(measurement)
         };
         assert_eq!([free(1_000, 0), free(1_000, 200), free(100, 1_500)], [600, 600, 320].map(Some));
     }

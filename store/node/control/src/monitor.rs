@@ -18,6 +18,7 @@ use quorate_membership::{ClusterMetadata, KnownMembers};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::links::{Connection, Distances, LinkMonitor, Report};
 use quorate_node::{Input, PeerMessage, Rooms, WallClocks};
+use quorate_redis_data::Footprint;
 use quorate_redis_data::UnixMs;
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -195,9 +196,12 @@ impl Monitor {
         }
     }
 
-    /// Records a measurement of this node's memory. Returns how far writes may take the process
-    /// beyond its limit, in bytes.
-    pub fn on_memory(&mut self, measurement: Measurement<'_>, metadata: &ClusterMetadata) -> u64 {
+    /// Records a measurement of this node's memory.
+    pub fn on_memory(
+        &mut self,
+        measurement: Measurement<'_>,
+        metadata: &ClusterMetadata,
+    ) -> Footprint {
         let members = metadata.configuration(DEFAULT_GROUP).unwrap_or_default();
         let may_pause = self.disks.rooms().have_more_memory(&members, self.me);
         self.disks.on_memory(measurement, may_pause)

@@ -13,7 +13,6 @@ use quorate_consensus::raft::Configuration;
 use quorate_membership::MemberCommand;
 use quorate_node::declaration::{Data, Keyspace};
 use quorate_node::{Growth, Room};
-use quorate_redis_data::ProcessMemory;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -129,17 +128,11 @@ impl Cluster<'_> {
     }
 }
 
-/// The data that fits in 80 % of a node's `maxmemory`, and in half of its spare disk space. Caches
-/// give way, so their `evictable_bytes` count as free. `None` stands for no limit.
+/// The size of a copy that fits in this much free memory and spare disk space. It needs more than
+/// its size in both. `None` stands for no limit.
 #[must_use]
-pub fn room_bytes(
-    memory: Option<ProcessMemory>,
-    evictable_bytes: u64,
-    spare_disk_bytes: Option<u64>,
-) -> u64 {
-    let in_memory = memory.map(|memory| {
-        (memory.max / 5 * 4).saturating_sub(memory.used.saturating_sub(evictable_bytes))
-    });
+pub fn room_bytes(free_memory_bytes: Option<u64>, spare_disk_bytes: Option<u64>) -> u64 {
+    let in_memory = free_memory_bytes.map(|free_bytes| free_bytes / 4 * 3);
     let on_disk = spare_disk_bytes.map(|spare_bytes| spare_bytes / 2);
     in_memory.into_iter().chain(on_disk).min().unwrap_or(u64::MAX)
 }

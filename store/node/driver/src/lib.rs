@@ -22,7 +22,7 @@
 //! | `transport` | messages between nodes | those of the executors |
 //! | `maintenance` | durable tables, repairs, the controller and the backup | `tables`, `scrub`, `backup` |
 //! | `observe` | what a node measures and records | those of the callers |
-//! | `startup` | starts and stops a node | `load`, `disk` |
+//! | `startup` | starts and stops a node | `load`, `disk`, `memory` |
 //!
 //! A node has about one worker for every two cores, and at most eight. Keyspaces without a leader
 //! get as many again. The header of each folder names its locks and their order.

@@ -6,9 +6,7 @@ use crate::reply_budget::ReplyBudget;
 use crate::shard_map::{KnownShards, ShardMap};
 use crate::shard_positions::ShardPositions;
 use quorate_redis_data::pubsub::Message;
-use quorate_redis_data::{
-    MemoryMeter, ProcessMemory, Request, Response, ShardRequest, ShardResponse,
-};
+use quorate_redis_data::{MemoryMeter, Request, Response, ShardRequest, ShardResponse};
 use quorate_types::{Bytes, LogIndex, RequestFailure, ShardSet, Time, VersionVector};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -96,10 +94,9 @@ impl Routing {
     /// The memory that this node has for the replies to commands that arrived together.
     #[must_use]
     pub fn reply_budget(&self) -> ReplyBudget {
-        let process = self.meter.as_ref().and_then(|meter| meter.last_measured());
-        ReplyBudget::new(
-            process.map_or(usize::MAX, ProcessMemory::replies_max_bytes).min(REPLIES_MAX_BYTES),
-        )
+        let of_node = self.meter.as_ref().and_then(|meter| meter.request_max_bytes());
+        let of_node = of_node.and_then(|max_bytes| usize::try_from(max_bytes).ok());
+        ReplyBudget::new(of_node.unwrap_or(usize::MAX).min(REPLIES_MAX_BYTES))
     }
 }
 

@@ -16,6 +16,7 @@ from machine import MEMORY_BYTES, MIB, Failed, Machine, certificate, run, run_lo
 
 MEMBERS = 5
 # The share of `memory-limit` that the data takes on the fullest node, and the part of it that all nodes have.
+# The rule for headroom in docs/operating/sizing.md depends on the first.
 FULL = 0.7
 FULL_EVERYWHERE = 0.15
 VALUE_BYTES = 20_000

@@ -185,9 +185,8 @@ pub static FAULTS: &[Fault] = &[
     Fault {
         name: "memory-almost-full",
         cause: |nodes| {
-            let resident_bytes =
-                status(nodes, 1)?.memory.resident_bytes.ok_or("its memory is unknown")?;
-            nodes.redis(1, &format!("CONFIG SET maxmemory {}", resident_bytes * 108 / 100))
+            let counted_bytes = status(nodes, 1)?.memory.counted_bytes();
+            nodes.redis(1, &format!("CONFIG SET maxmemory {}", counted_bytes * 108 / 100))
         },
         findings: &["memory-almost-full warning node=n2"],
         repair: |nodes| nodes.redis(1, "CONFIG SET maxmemory 0"),

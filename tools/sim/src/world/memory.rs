@@ -44,7 +44,8 @@ impl World {
         let shards = &usage(running);
         let used = process_bytes(shards) + if has_buffers { max } else { 0 };
         let process = has_limit.then_some(ProcessMemory { max, used });
-        let measurement = Measurement { process, available_bytes: Some(max / 3 * 4), shards };
+        let available_bytes = Some(max / 3 * 4);
+        let measurement = Measurement { process, available_bytes, client_bytes: 0, shards };
         running.monitor.on_memory(measurement, running.known.list());
 
         let size = |(id, thread): (&GroupId, &ApplyThread)| {

@@ -111,7 +111,7 @@ impl Edit<'_> {
 mod tests {
     use super::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
     use crate::limits::cache_budget::ProcessMemory;
-    use crate::limits::write_limits::{MemoryMeter, Reservations};
+    use crate::limits::node_memory::MemoryMeter;
     use crate::{Command, Dataset, Eviction, EvictionPolicy, Outcome, UnixMs};
     use bytes::Bytes;
     use quorate_resp::Reply;
@@ -169,11 +169,32 @@ mod tests {
         assert_eq!(error(&mut dataset, "setrange small 6000000 x"), None);
         let full = Some(crate::ResourceLimit::Memory.reason().to_owned());
         assert_eq!(error(&mut dataset, "setbit x 60000000 1"), full);
-        // The process keeps the memory of deleted data, and can use it again.
-        dataset.begin_entry();
-        assert_eq!(error(&mut dataset, "del small"), None);
-        assert_eq!(error(&mut dataset, "setbit x 60000000 1"), None);
-        assert_eq!(error(&mut dataset, "copy x y"), full);
+    }
+
+    /// A node with room for 10 MiB of data, whose process is full of buffers.
+    #[derive(Debug)]
+    struct Busy;
+
+    impl MemoryMeter for Busy {
+        fn measure(&self) -> Option<ProcessMemory> {
+            Some(ProcessMemory { max: 100 << 20, used: 101 << 20 })
+        }
+
+        fn room_bytes(&self, _: bool) -> Option<u64> {
+            Some(10 << 20)
+        }
+
+        fn free_bytes(&self) -> Option<u64> {
+            Some(30 << 20)
+        }
+    }
+
+    #[test]
+    fn data_needs_room_and_its_copies_use_the_pool() {
+        let mut dataset = Dataset::new(1);
+        dataset.set_memory_meter(Some(Arc::new(Busy)));
+        assert!(error(&mut dataset, "setrange a 11000000 x").is_some());
+        assert_eq!(error(&mut dataset, "setrange a 10000000 x"), None);
     }
 
     #[test]
@@ -198,12 +219,8 @@ mod tests {
             Some(ProcessMemory { max: 100 << 20, used: 10 << 20 })
         }
 
-        fn reserve(&self, running: u64) -> Reservations {
-            Reservations { running, grown: self.0.load(Ordering::Relaxed) }
-        }
-
-        fn release(&self, _: u64, grown_bytes: u64) {
-            self.0.fetch_add(grown_bytes, Ordering::Relaxed);
+        fn grow(&self, len_bytes: u64) -> u64 {
+            self.0.fetch_add(len_bytes, Ordering::Relaxed) + len_bytes
         }
     }
 

@@ -531,6 +531,10 @@ mod tests {
         fn measure(&self) -> Option<crate::ProcessMemory> {
             Some(crate::ProcessMemory { max: 10 << 20, used: 0 })
         }
+
+        fn request_max_bytes(&self) -> Option<u64> {
+            Some(4 << 20)
+        }
     }
 
     /// A leader copies each reply once more to forward it, after all measurements.

@@ -14,35 +14,12 @@
 const SHRINK_FACTOR: u64 = 3;
 /// The caches may always use the limit of the process, divided by this.
 const FLOOR_SHARE: u64 = 16;
-/// Requests may always use this much, so that clients can find and delete keys on a full node.
-const REQUESTS_MIN_BYTES: u64 = 4 << 20;
 
 /// The memory of a process, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProcessMemory {
     pub max: u64,
     pub used: u64,
-}
-
-impl ProcessMemory {
-    /// The memory that all requests together can use briefly. They may exceed the limit by a sixth:
-    /// the default limit leaves twice as much of the machine.
-    #[must_use]
-    pub fn left_for_requests(self) -> u64 {
-        (self.max.saturating_add(self.max / 6).saturating_sub(self.used)).max(REQUESTS_MIN_BYTES)
-    }
-
-    /// Whether only small requests can be executed.
-    #[must_use]
-    pub fn is_full_for_requests(self) -> bool {
-        self.left_for_requests() == REQUESTS_MIN_BYTES
-    }
-
-    /// The maximum size of the replies to one request. All clients together may hold a little more.
-    #[must_use]
-    pub fn replies_max_bytes(self) -> usize {
-        usize::try_from((self.max / 5).max(REQUESTS_MIN_BYTES)).unwrap_or(usize::MAX)
-    }
 }
 
 /// How large a process may be with its data, if its machine or container has this much memory.

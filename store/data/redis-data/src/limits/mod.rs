@@ -8,5 +8,6 @@
 pub(crate) mod cache_budget;
 pub(crate) mod eviction;
 pub(crate) mod eviction_policy;
+pub(crate) mod node_memory;
 pub(crate) mod request_budget;
 pub(crate) mod write_limits;

@@ -11,8 +11,7 @@
 //! contains.
 
 use crate::failure::Failure;
-use crate::limits::cache_budget::ProcessMemory;
-use crate::limits::write_limits::MemoryMeter;
+use crate::limits::node_memory::MemoryMeter;
 use crate::value::{Element, PACKED_LEN_MAX_BYTES, Set};
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -36,11 +35,8 @@ const UNMETERED_BYTES: usize = 128 << 10;
 /// The minimum size of each reservation from the meter.
 const RESERVATION_MIN_BYTES: usize = 1 << 20;
 
-/// Beyond its limit, a request may use the free memory of the node, divided by this.
-const FREE_SHARE: u64 = 2;
-
 static TOO_MUCH_MEMORY: Failure = Failure::fixed(
-    "TOOLARGE nothing was done: the request needs more than 256 MiB of memory, and more than half of what is free. \
+    "TOOLARGE nothing was done: the request needs more than 256 MiB of memory, and more than the node allows. \
      Use SCAN commands, smaller ranges or counts, or fewer commands in one transaction or script",
 );
 static TOO_MUCH_WORK: Failure = Failure::fixed(
@@ -163,11 +159,12 @@ impl RequestBudget {
     }
 
     /// Ends the request, and releases its reservation: the meter can now measure what it still
-    /// uses. `grown_bytes` returns the growth of the data that other nodes do not know of yet.
+    /// uses. `grown_bytes` returns the growth of the data.
     pub(crate) fn end(&self, grown_bytes: impl FnOnce() -> u64) {
         let reserved_bytes = self.reserved_bytes();
         if let Some(meter) = self.meter.as_ref().filter(|_| reserved_bytes > 0) {
-            meter.release(reserved_bytes, grown_bytes().min(self.lasting_bytes.get() as u64));
+            meter.grow(grown_bytes().min(self.lasting_bytes.get() as u64));
+            meter.release(reserved_bytes);
         }
     }
 
@@ -331,10 +328,12 @@ impl RequestBudget {
 
     /// Whether a new measurement shows that the node has no memory for requests.
     pub(crate) fn is_node_full(&self) -> bool {
-        self.meter
-            .as_ref()
-            .and_then(|meter| meter.measure())
-            .is_some_and(ProcessMemory::is_full_for_requests)
+        let Some(meter) = &self.meter else { return false };
+        let has_room = meter.reserve(RESERVATION_MIN_BYTES as u64);
+        if has_room {
+            meter.release(RESERVATION_MIN_BYTES as u64);
+        }
+        !has_room
     }
 
     /// Fails if a charge of this request has failed.
@@ -378,23 +377,19 @@ impl RequestBudget {
 
     #[cold]
     fn reserve(&self, all_bytes: usize) -> Result<(), Failure> {
-        let process = self.meter.as_ref().and_then(|meter| meter.last_measured());
-        let share_bytes =
-            process.map_or(0, |process| process.max.saturating_sub(process.used) / FREE_SHARE);
-        let max_bytes =
-            self.limit.memory_bytes.max(usize::try_from(share_bytes).unwrap_or(usize::MAX));
+        let of_node = self.meter.as_ref().and_then(|meter| meter.request_max_bytes()).unwrap_or(0);
+        let max_bytes = self.limit.memory_bytes.max(usize::try_from(of_node).unwrap_or(usize::MAX));
         if all_bytes > max_bytes {
             return Err(self.refuse(&TOO_MUCH_MEMORY));
         }
+
         let granted = self.granted_bytes.get();
         let more = (all_bytes - granted).max(RESERVATION_MIN_BYTES).min(max_bytes - granted);
+        if self.meter.as_ref().is_some_and(|meter| !meter.reserve(more as u64)) {
+            return Err(self.refuse(&NODE_FULL));
+        }
         self.granted_bytes.set(granted + more);
-        let Some(meter) = &self.meter else { return Ok(()) };
-        // The measurement includes the memory that this request has already used.
-        let unmeasured =
-            meter.reserve(more as u64).running.saturating_sub((granted - UNMETERED_BYTES) as u64);
-        let fits = meter.measure().is_none_or(|process| unmeasured <= process.left_for_requests());
-        if fits { Ok(()) } else { Err(self.refuse(&NODE_FULL)) }
+        Ok(())
     }
 }
 

@@ -67,22 +67,22 @@ impl Handle {
     }
 
     /// What this node stores, deleted keyspaces included, and how much more it can take.
-    fn capacity(&self) -> Capacity {
+    #[must_use]
+    pub fn capacity(&self) -> Capacity {
         let mut shard_bytes = BTreeMap::new();
-        let mut evictable_bytes = 0;
         for (id, shard) in &self.inner.registry.load().shards {
             let status = shard.group.redis().status;
             let len_bytes = status.memory_bytes + shard.group.view().live_len_bytes();
             if len_bytes > 0 {
                 shard_bytes.insert(*id, len_bytes);
             }
-            evictable_bytes +=
-                if status.cache.is_some_and(|cache| cache.can_evict) { len_bytes } else { 0 };
         }
-        let memory = self.inner.config.memory_meter.as_ref().and_then(|meter| meter.measure());
+
+        let meter = self.inner.config.memory_meter.as_ref();
+        let free_memory_bytes = meter.and_then(|meter| meter.room_bytes(true));
         let spare_disk_bytes =
             self.free_space().map(|free| free.len_bytes.saturating_sub(free.reserve_len_bytes));
-        Capacity { free_bytes: room_bytes(memory, evictable_bytes, spare_disk_bytes), shard_bytes }
+        Capacity { free_bytes: room_bytes(free_memory_bytes, spare_disk_bytes), shard_bytes }
     }
 
     async fn recovery_report(&self, lists_prepared: bool) -> Option<RecoveryReport> {

@@ -36,14 +36,7 @@ impl Handle {
         room.is_none_or(|room| room == Room::Ample)
     }
 
-    /// Whether bulk work may use a few more MiB of memory. It measures the process.
-    #[must_use]
-    pub fn has_spare_memory(&self) -> bool {
-        let process = self.inner.config.memory_meter.as_ref().and_then(|meter| meter.measure());
-        process.is_none_or(|process| !process.is_full_for_requests())
-    }
-
-    /// Passes the size of the process and of its data to the monitor.
+    /// Passes the size of the process and of its data to the monitor, and the result to the meter.
     pub(crate) fn measure_memory(&self) {
         let Some(meter) = &self.inner.config.memory_meter else { return };
         let process = meter.measure();
@@ -54,11 +47,14 @@ impl Handle {
             Some(at_start) if is_near(at_start) => quorate_os::available_memory_bytes(),
             at_start => at_start,
         };
-        let measurement = Measurement { process, available_bytes, shards: &self.redis_usage() };
+        let shards = &self.redis_usage();
+        let client_bytes = meter.client_bytes();
+        let measurement = Measurement { process, available_bytes, client_bytes, shards };
 
         let metadata = self.metadata();
         let monitor = &self.inner.shared.monitor;
-        meter.set_allowance(monitor.with(|monitor| monitor.on_memory(measurement, &metadata)));
+        let footprint = monitor.with(|monitor| monitor.on_memory(measurement, &metadata));
+        meter.on_footprint(footprint, shards);
 
         // The sizes are read first, so that no other lock is taken under that of the monitor.
         let registry = self.inner.registry.load();

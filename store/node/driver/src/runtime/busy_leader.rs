@@ -22,6 +22,10 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+/// No interpreter uses more memory.
+const SCRIPT_MAX_BYTES: u64 = 128 << 20;
+/// A shorter script cannot fill more than a few megabytes.
+const MEASURED_AFTER: Duration = Duration::from_millis(1);
 /// A script that needs longer is undone, and runs again when no response waits for its end.
 const SHORT_MAX: Duration = Duration::from_millis(250);
 /// The same limit for a script that runs inline, on a thread with other work.
@@ -97,6 +101,11 @@ impl BusyLeader {
         if others.is_some() {
             self.confirm(origin);
         }
+
+        // A pipeline can start a script in each shard, and nobody knows what they need.
+        let meter = self.shared.memory_meter.as_ref();
+        let memory_bytes =
+            meter.map_or(SCRIPT_MAX_BYTES, |meter| meter.reserve_half(SCRIPT_MAX_BYTES));
         let running = Running {
             origin,
             began_at: now,
@@ -105,7 +114,7 @@ impl BusyLeader {
             others,
             short_time,
             must_stop: false,
-            memory_bytes: self.shared.script_memory.take(),
+            memory_bytes,
         };
         *self.running.hold() = Some(running);
     }
@@ -259,7 +268,14 @@ impl ScriptSupervisor for BusyLeader {
             return EndedScript::default();
         };
         let took = began_at.elapsed();
-        self.shared.script_memory.give_back(memory_bytes, took);
+        if let Some(meter) = &self.shared.memory_meter {
+            // This thread keeps the freed memory for a while, which the next script must see.
+            if took >= MEASURED_AFTER {
+                meter.measure();
+            }
+            meter.release(memory_bytes);
+        }
+
         let is_postponed = must_stop && others.is_none();
         EndedScript { is_postponed, others: others.unwrap_or_default(), took }
     }

@@ -3,7 +3,7 @@
 //! | parts | task |
 //! |---|---|
 //! | `actors`, `inbox`, `job_queue`, `pool`, `run_state`, `sync` | decide which thread runs an actor, and wake it |
-//! | `apply_thread`, `busy_leader`, `script_memory`, `offloading` | run state machines, scripts and offloaded shards |
+//! | `apply_thread`, `busy_leader`, `offloading` | run state machines, scripts and offloaded shards |
 //! | `waiters`, `tickets`, `turns` | let requests wait for their results, and for their turn |
 //! | `handle`, `registry`, `shard_handle`, `by_shard`, `shared`, `shard_status` | what all threads see of the node and its shards |
 //! | `peer_directory`, `membership`, `bootstrapping` | what all threads know of the members |
@@ -43,7 +43,6 @@ pub(crate) mod pool;
 pub(crate) mod pubsub;
 pub(crate) mod registry;
 pub(crate) mod run_state;
-pub(crate) mod script_memory;
 pub(crate) mod shard_handle;
 pub(crate) mod shard_status;
 pub(crate) mod shared;

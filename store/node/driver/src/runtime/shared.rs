@@ -11,7 +11,6 @@ use crate::observe::monitoring::Monitoring;
 use crate::observe::peer_monitor::PeerMonitor;
 use crate::observe::recovery_report::PreparedTransaction;
 use crate::runtime::pubsub::PubSub;
-use crate::runtime::script_memory::ScriptMemory;
 use crate::runtime::table_sync::TableSync;
 use crate::runtime::waiters::Waiters;
 use arc_swap::ArcSwap;
@@ -23,6 +22,7 @@ use quorate_node::{
     Machine, RedisStatus, Replica, ReplicaStatus, ShardStatus, Staleness, StoredState,
 };
 use quorate_redis_data::DatabaseSize;
+use quorate_redis_data::MemoryMeter;
 use quorate_table::{MemoryTables, Persist, Tables};
 use quorate_trace::Tracer;
 use quorate_types::{GroupId, Lock, LogIndex, NodeId, Rng, StateHash, Time};
@@ -374,7 +374,7 @@ pub struct NodeShared {
     /// Records traces of requests, if tracing is on.
     pub tracer: Option<Tracer>,
     pub pubsub: Arc<PubSub>,
-    pub script_memory: ScriptMemory,
+    pub memory_meter: Option<Arc<dyn MemoryMeter>>,
     pub history: History,
     pub monitoring: Monitoring,
     pub monitor: Arc<PeerMonitor>,
@@ -443,7 +443,7 @@ impl NodeShared {
             meters: Meters::new(),
             tracer: config.tracer.clone(),
             pubsub: Arc::new(PubSub::new(clock, seeds.next_u64())),
-            script_memory: ScriptMemory::new(config.memory_meter.clone()),
+            memory_meter: config.memory_meter.clone(),
             history: History::default(),
             monitoring: Monitoring::default(),
             backup: Mutex::default(),

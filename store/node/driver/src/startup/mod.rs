@@ -9,7 +9,7 @@
 //! | `start` | starts all threads, and stops them in order |
 //!
 //! **Threads.** This runs on the thread of its caller. The threads `load` open the data, and then
-//! end. The thread `disk` checks the free space until the node stops.
+//! end. The threads `disk` and `memory` measure these until the node stops.
 //!
 //! **Locks.** `Running::host` comes before all other locks of the node. The thread `catalog` holds
 //! it while it waits for the executors and the log, so these never take it. `CrashFile::shards`

@@ -413,7 +413,6 @@ impl Running {
         self.threads.spawn("tables", move || maintenance.run(&maintenance_jobs))?;
         if node.config.data_dir.is_some() {
             let stopped = self.stop_signal();
-            let handle = self.handle.clone();
             // This has its own thread, because the others may wait for the space that it frees.
             self.threads.spawn("disk", move || {
                 while stopped.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -421,6 +420,16 @@ impl Running {
                     shared.disk_space.on_logged(shared.log_written_bytes.load(Ordering::Relaxed));
                     shared.disk_space.set_paused(shared.is_paused());
                     shared.disk_space.check();
+                }
+            })?;
+        }
+        if node.config.memory_meter.is_some() {
+            let stopped = self.stop_signal();
+            let handle = self.handle.clone();
+            // A disk that hangs must not stop these measurements.
+            self.threads.spawn("memory", move || {
+                handle.measure_memory();
+                while stopped.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     handle.measure_memory();
                 }
             })?;

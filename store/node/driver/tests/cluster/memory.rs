@@ -30,8 +30,8 @@ impl MemoryMeter for Meter {
     }
 
     // At this scale, the margins of a leader's own check would refuse every write.
-    fn allowance_bytes(&self) -> u64 {
-        AMPLE
+    fn room_bytes(&self, _: bool) -> Option<u64> {
+        Some(AMPLE)
     }
 }
 
