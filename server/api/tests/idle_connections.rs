@@ -60,7 +60,7 @@ async fn connect(
     stream.set_nodelay(true).unwrap();
     match tls {
         Some(tls) => {
-            exchange(&mut tls.connect("localhost", &mut stream).await.unwrap(), sent).await
+            exchange(&mut tls.connect("localhost", &mut stream).await.unwrap(), sent).await;
         }
         None => exchange(&mut stream, sent).await,
     }

@@ -52,7 +52,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 33] = [
+const COMMANDS: [(&str, Run); 34] = [
     ("backup", backup::run),
     ("bounds", bounds::run),
     ("chaos-clients", chaos_clients::run),
