@@ -226,13 +226,13 @@ impl Budget {
 }
 
 impl Permit {
-    /// Takes the memory from the pool, for the user of this connection. An estimate closes no
-    /// connection, so it gets at most what is free.
+    /// Takes the memory from the pool, for the user of this connection. An estimate must close no
+    /// connection, so it leaves a quarter of what is free for the requests that arrive next.
     #[must_use]
     pub fn paid_by(mut self, connection: &Connection) -> Permit {
         let free_bytes = connection.holder.pool().free_bytes();
         let len_bytes = usize::try_from(self.len_bytes).unwrap_or(usize::MAX);
-        let len_bytes = len_bytes.saturating_mul(self.budget.copies).min(free_bytes);
+        let len_bytes = len_bytes.saturating_mul(self.budget.copies).min(free_bytes / 4 * 3);
         self.charge = Some(connection.holder.charge_for(Purpose::Messages, len_bytes));
         self
     }

@@ -194,9 +194,9 @@ async fn each_stage_takes_half_of_what_is_left_of_the_pool() {
 
     // The pool has less than this request needs, but nobody else in its stage could return more.
     let alone = stages.responses.take_now(SMALL, 10 * MIB).unwrap().paid_by(&connection);
-    assert_eq!(accounts.pool().free_bytes(), 0);
+    let next_request = connection.holder.charge(64 << 10);
     assert!(!connection.holder.is_closed() && stages.responses.take_now(GREEDY, 1).is_none());
 
-    drop((held, alone));
+    drop((held, alone, next_request));
     assert_eq!(fill(&stages.responses).len(), 31);
 }
