@@ -13,7 +13,7 @@ use quorate_redis_data::{
     CacheBudget, CacheShare, Footprint, MemoryMeter, ProcessMemory, ShardUsage,
 };
 use quorate_types::Lock;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
@@ -25,6 +25,9 @@ const GUARD_REPORTED_FOR: Duration = Duration::from_secs(60);
 /// Commands and scripts may always use this much together, so that clients can find and delete keys
 /// while the pool is full.
 const WORK_MIN_BYTES: usize = 4 << 20;
+/// Large writes and bulk work may use this much together, if the machine has it. So a node whose
+/// limit is far too low can still be backed up.
+const BULK_MIN_BYTES: usize = 32 << 20;
 /// How often the allocator must return its free memory, while the process is above its limit.
 const RETURN_INTERVAL: Duration = Duration::from_millis(20);
 /// The same below the limit. By itself, the allocator does it only while it is in use.
@@ -55,6 +58,8 @@ struct Inner {
     used: AtomicU64,
     /// The value of [`Footprint::headroom_bytes`] at the last measurement.
     headroom_bytes: AtomicU64,
+    /// The part of the work that [`Memory::reserve_later`] has taken.
+    bulk_bytes: AtomicUsize,
     is_full: AtomicBool,
     /// A [`CacheShare`].
     cache_share: AtomicU32,
@@ -82,11 +87,14 @@ struct Measured {
 pub struct Reserved {
     memory: Memory,
     len_bytes: u64,
+    /// All of it, or 0.
+    bulk_bytes: usize,
 }
 
 impl Drop for Reserved {
     fn drop(&mut self) {
         self.memory.release(self.len_bytes);
+        self.memory.0.bulk_bytes.fetch_sub(self.bulk_bytes, Relaxed);
     }
 }
 
@@ -131,6 +139,7 @@ impl Memory {
             max: AtomicU64::new(0),
             used: AtomicU64::new(0),
             headroom_bytes: AtomicU64::new(u64::MAX),
+            bulk_bytes: AtomicUsize::new(0),
             is_full: AtomicBool::new(false),
             cache_share: AtomicU32::new(CacheShare::FULL.0),
             state: Mutex::new(state),
@@ -176,7 +185,7 @@ impl Memory {
     #[must_use]
     pub fn try_reserve(&self, len_bytes: usize) -> Option<Reserved> {
         let len_bytes = len_bytes as u64;
-        self.reserve(len_bytes).then(|| Reserved { memory: self.clone(), len_bytes })
+        self.reserve(len_bytes).then(|| Reserved { memory: self.clone(), len_bytes, bulk_bytes: 0 })
     }
 
     /// Waits until the pool has this many bytes, but at most a third of its size, and takes them.
@@ -184,26 +193,46 @@ impl Memory {
     pub async fn reserve_later(&self, len_bytes: usize) -> Option<Reserved> {
         let started = tokio::time::Instant::now();
         while started.elapsed() < RESERVE_TIMEOUT {
-            let len_bytes = len_bytes.min(self.pool().len_bytes() / 3);
-            if let Some(reserved) = self.try_reserve(len_bytes) {
-                return Some(reserved);
-            }
-
             let is_due = started.elapsed() >= POOL_TIMEOUT;
-            let overdraw = |_, work_bytes| {
-                (is_due && work_bytes + len_bytes <= self.overdraft_bytes()).then_some(len_bytes)
-            };
-            if self.pool().take_for_work(overdraw).is_some() {
-                return Some(Reserved { memory: self.clone(), len_bytes: len_bytes as u64 });
+            if let Some(reserved) = self.try_reserve_bulk(len_bytes, is_due) {
+                return Some(reserved);
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
         None
     }
 
-    /// How much work may hold, although clients have the pool.
-    fn overdraft_bytes(&self) -> usize {
-        self.usable(self.pool().request_max_bytes())
+    /// Work that can wait leaves half of the pool to commands, which cannot. Once it `is_due`, it
+    /// may hold two thirds, although clients have the pool.
+    fn try_reserve_bulk(&self, wanted_bytes: usize, is_due: bool) -> Option<Reserved> {
+        let pool = self.pool();
+        let len_bytes = wanted_bytes.min(pool.len_bytes() / 3);
+        let max_bytes = if is_due { pool.request_max_bytes() } else { pool.len_bytes() / 2 };
+        let bulk_bytes = || self.0.bulk_bytes.load(Relaxed);
+        let has_share = || bulk_bytes() + len_bytes <= max_bytes;
+        // A measurement is too expensive for each of many that wait.
+        let process = has_share().then(|| self.measure_process())?;
+
+        // The lock lets concurrent calls see each other's result.
+        let state = self.0.state.hold();
+        let has_machine = wanted_bytes as u64 <= state.footprint.machine_headroom_bytes(process);
+        let min_bytes = if has_machine { BULK_MIN_BYTES } else { WORK_MIN_BYTES };
+        let all = |free_bytes: usize, work_bytes: usize| {
+            let fits = bulk_bytes().saturating_add(wanted_bytes) <= min_bytes
+                || len_bytes <= self.usable(free_bytes)
+                || (is_due && work_bytes + len_bytes <= self.usable(max_bytes));
+            (fits && has_share()).then_some(len_bytes)
+        };
+        pool.take_for_work(all)?;
+        self.0.bulk_bytes.fetch_add(len_bytes, Relaxed);
+        Some(Reserved { memory: self.clone(), len_bytes: len_bytes as u64, bulk_bytes: len_bytes })
+    }
+
+    /// Whether bulk work may use a few more MiB, whoever holds the pool. It measures the process.
+    #[must_use]
+    pub fn has_headroom(&self) -> bool {
+        self.measure_process();
+        self.usable(usize::MAX) > WORK_MIN_BYTES
     }
 
     /// Changes the limit. It applies at once.
@@ -384,8 +413,9 @@ impl MemoryMeter for Memory {
         self.measure_process();
 
         let len_bytes = usize::try_from(len_bytes).unwrap_or(usize::MAX);
-        let all = |free_bytes, work_bytes| {
-            let left_bytes = self.usable(free_bytes).max(WORK_MIN_BYTES.saturating_sub(work_bytes));
+        let all = |free_bytes, work_bytes: usize| {
+            let own_bytes = work_bytes.saturating_sub(self.0.bulk_bytes.load(Relaxed));
+            let left_bytes = self.usable(free_bytes).max(WORK_MIN_BYTES.saturating_sub(own_bytes));
             (len_bytes <= left_bytes).then_some(len_bytes)
         };
         self.pool().take_for_work(all).is_some()
@@ -486,6 +516,27 @@ mod tests {
         let held = [memory.reserve_later(usize::MAX).await, memory.reserve_later(30 * MIB).await];
         assert!(held.iter().all(Option::is_some) && started.elapsed() >= super::POOL_TIMEOUT);
         assert!(memory.reserve_later(MIB).await.is_none());
+        assert!(memory.try_reserve(4 * MIB).is_some(), "small commands always have memory");
+        assert!(memory.has_headroom());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_writes_leave_memory_for_commands() {
+        let memory = Memory::with_pool(90 * MIB);
+        let mut held = Vec::new();
+        while let Some(reserved) = memory.reserve_later(4 * MIB).await {
+            held.push(reserved);
+        }
+        assert_eq!(held.len(), 15);
+        assert!(memory.try_reserve(30 * MIB).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_far_above_its_limit_can_be_backed_up() {
+        let memory = Memory::new(1_000);
+        memory.on_footprint(Footprint::default(), &[]);
+        assert!(memory.reserve_later(20 * MIB).await.is_some());
+        assert!(memory.reserve_later(100 * MIB).await.is_none());
     }
 
     #[test]

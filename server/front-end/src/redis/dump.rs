@@ -178,7 +178,7 @@ impl Shards {
             drop(next.map(|next| piece.split_off(next)));
             self.writer.add(&piece, shown_ahead_ms(ahead_ms))
         };
-        let has_spare_memory = || self.memory.try_reserve(CHUNK_LEN_BYTES).is_some();
+        let has_spare_memory = || self.memory.has_headroom();
         Ok(rows.finish(&mut self.decided, &has_spare_memory, &mut write)?)
     }
 }

@@ -72,6 +72,13 @@ impl Footprint {
         (limit + limit / POOL_SHARE).saturating_sub(process.used)
     }
 
+    /// The same with the default limit, which only the machine decides.
+    #[must_use]
+    pub fn machine_headroom_bytes(self, process: ProcessMemory) -> u64 {
+        let max = self.available_bytes.map_or(0, |available_bytes| available_bytes / 4 * 3);
+        self.headroom_bytes(ProcessMemory { max, ..process })
+    }
+
     fn is_above_limit(self, process: ProcessMemory) -> bool {
         let kept_bytes = self.len_bytes.saturating_sub(self.evictable_bytes);
         process.max > 0 && kept_bytes > process.max.saturating_add(self.allowance_bytes)
