@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// A client that needs the length first gets at most this much, because the file waits in memory.
 const MEASURED_LEN_MAX_BYTES: usize = 64 << 20;
 const TOO_LARGE: &str = "ERR the dump file is too large for this client: use redis-cli 6 or newer, or `quorate snapshot save`";
+const NO_MEMORY: &str = "ERR this node has no memory to collect the dump file for this client: use redis-cli 6 or newer, or `quorate snapshot save`";
 /// How long the client may take to read a chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 const NO_REPLICAS: &str = "ERR only dump files are sent, not later changes, so a Redis cannot be a replica of this cluster: use `redis-cli --rdb` or `quorate snapshot save`";
@@ -36,9 +37,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             let Some(libraries) = self.libraries(self.state.database).await else {
                 return Some(Reply::error("ERR the functions cannot be read: see FUNCTION LIST"));
             };
-            return self
-                .send_measured(functions_file(libraries.keys()).expect("it is written to memory"))
-                .await;
+            let file = functions_file(libraries.keys()).expect("it is written to memory");
+            return self.send_measured(vec![file.into()]).await;
         }
 
         let download = self.state.connected().holder.begin_download();
@@ -48,36 +48,50 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             ));
         }
         let config = &self.state.port.config;
-        let mut dump = match self
-            .store
-            .dump(self.state.database, config.redirects, config.memory.clone())
-            .await
-        {
-            Ok(dump) => dump,
-            Err(refusal) => return Some(refusal),
-        };
+        let memory = config.memory.clone();
+        let mut dump =
+            match self.store.dump(self.state.database, config.redirects, memory.clone()).await {
+                Ok(dump) => dump,
+                Err(refusal) => return Some(refusal),
+            };
 
         // Most errors come before the first chunk, and can still be a reply.
-        let mut content = Vec::new();
+        let mut chunks = Vec::new();
+        let mut reserved = Vec::new();
+        let mut len_bytes = 0;
         while let Some(chunk) = dump.chunks.recv().await {
-            content.extend_from_slice(&chunk);
             if self.state.reads_marked_dumps {
-                let sent = self.send_marked(content, dump).await;
+                let sent = self.send_marked(&chunk, dump).await;
                 return self.end_dump(sent);
-            } else if content.len() > MEASURED_LEN_MAX_BYTES {
+            }
+
+            len_bytes += chunk.len();
+            if len_bytes > MEASURED_LEN_MAX_BYTES {
                 return Some(Reply::error(TOO_LARGE));
             }
+            let Some(more) = memory.try_reserve(chunk.len()) else {
+                return Some(Reply::error(NO_MEMORY));
+            };
+            reserved.push(more);
+            chunks.push(chunk);
         }
 
         if let Err(refusal) = outcome(dump).await {
             return Some(refusal);
         }
-        self.send_measured(content).await
+        // The output counts for the connection, which can be closed if its client does not read.
+        drop(reserved);
+        self.send_measured(chunks).await
     }
 
-    async fn send_measured(&mut self, content: Vec<u8>) -> Option<Reply> {
-        self.wire.output.extend(format!("${}\r\n", content.len()).into_bytes());
-        let sent = self.send_chunk(content).await;
+    async fn send_measured(&mut self, chunks: Vec<Bytes>) -> Option<Reply> {
+        let len_bytes: usize = chunks.iter().map(Bytes::len).sum();
+        self.wire.output.extend(format!("${len_bytes}\r\n").into_bytes());
+        self.wire.output.reserve_exact(len_bytes);
+        for chunk in chunks {
+            self.wire.output.extend_from_slice(&chunk);
+        }
+        let sent = self.flush_dump().await;
         self.end_dump(sent)
     }
 
@@ -91,20 +105,24 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Sends a file between two equal marks of 40 random characters. An incomplete one lacks the
     /// second mark.
-    async fn send_marked(&mut self, first: Vec<u8>, mut dump: DumpFile) -> io::Result<()> {
+    async fn send_marked(&mut self, first: &[u8], mut dump: DumpFile) -> io::Result<()> {
         let random = RandomState::new();
         let mark = format!("{:020}{:020}", random.hash_one(0), random.hash_one(1));
         self.wire.output.extend(format!("$EOF:{mark}\r\n").into_bytes());
         self.send_chunk(first).await?;
         while let Some(chunk) = dump.chunks.recv().await {
-            self.send_chunk(chunk.into()).await?;
+            self.send_chunk(&chunk).await?;
         }
         outcome(dump).await.map_err(|refusal| io::Error::other(format!("{refusal:?}")))?;
-        self.send_chunk(mark.into_bytes()).await
+        self.send_chunk(mark.as_bytes()).await
     }
 
-    async fn send_chunk(&mut self, chunk: Vec<u8>) -> io::Result<()> {
-        self.wire.output.extend(chunk);
+    async fn send_chunk(&mut self, chunk: &[u8]) -> io::Result<()> {
+        self.wire.output.extend_from_slice(chunk);
+        self.flush_dump().await
+    }
+
+    async fn flush_dump(&mut self) -> io::Result<()> {
         let sent = tokio::time::timeout(CHUNK_TIMEOUT, self.wire.flush()).await;
         sent.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
