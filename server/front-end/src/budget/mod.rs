@@ -78,7 +78,7 @@ impl Stages {
             streams: stage(usize::MAX),
             responses: stage(usize::MAX).with_minimum(),
             reads: stage(READS_LEN_MAX_BYTES),
-            writes: Budget { copies: WRITE_COPIES, ..stage(writes_len_bytes) },
+            writes: stage(writes_len_bytes).with_copies(WRITE_COPIES),
         }
     }
 }
@@ -147,6 +147,11 @@ impl Budget {
     pub fn with_minimum(self) -> Self {
         self.state.hold().minimum_len_bytes = UNKNOWN_LEN_BYTES as u32;
         self
+    }
+
+    fn with_copies(self, copies: usize) -> Self {
+        self.state.hold().copies = copies as u64;
+        Budget { copies, ..self }
     }
 
     /// Takes a part of the budget if it need not wait.

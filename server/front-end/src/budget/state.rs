@@ -23,6 +23,8 @@ pub(super) struct BudgetState {
     len_max_bytes: u64,
     /// Those of the pool.
     accounts: Option<Arc<Accounts>>,
+    /// How many times its size a request needs of the pool.
+    pub(super) copies: u64,
     /// It exceeds the budget if responses were larger than expected, or the pool has less now.
     pub(super) held_len_bytes: u64,
     /// What a user who holds nothing can take, even if nothing is free.
@@ -160,6 +162,7 @@ impl BudgetState {
         BudgetState {
             len_max_bytes: (len_max_bytes as u64).min(LEN_MAX_BYTES),
             accounts,
+            copies: 1,
             held_len_bytes: 0,
             minimum_len_bytes: 0,
             origins: BTreeMap::new(),
@@ -172,8 +175,9 @@ impl BudgetState {
 
     fn limits(&self) -> Limits {
         let held_len_bytes = self.held_len_bytes;
-        let half =
-            |accounts: &Arc<Accounts>| held_len_bytes.midpoint(accounts.pool().free_bytes() as u64);
+        let half = |accounts: &Arc<Accounts>| {
+            held_len_bytes.midpoint(accounts.pool().free_bytes() as u64 / self.copies)
+        };
         let all_len_bytes = self.accounts.as_ref().map_or(u64::MAX, half).min(self.len_max_bytes);
 
         // A request that is alone can have any size.

@@ -199,4 +199,5 @@ async fn each_stage_takes_half_of_what_is_left_of_the_pool() {
 
     drop((held, alone, next_request));
     assert_eq!(fill(&stages.responses).len(), 31);
+    assert_eq!(fill(&stages.writes).len(), 7, "each has four copies");
 }
