@@ -90,7 +90,13 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             if self.state.is_closing {
                 return Ok(Filled::End);
             }
+
+            // Requests may arrive while the messages cannot be sent.
+            let received_len_bytes = self.wire.received_len_bytes;
             self.wire.flush().await?;
+            if self.wire.received_len_bytes > received_len_bytes {
+                return Ok(Filled::Input);
+            }
         }
     }
 

@@ -30,6 +30,24 @@ fn a_subscriber_that_does_not_read_is_disconnected_and_others_get_everything() {
 }
 
 #[test]
+fn a_subscriber_gets_the_reply_to_what_it_has_sent_while_it_did_not_read() {
+    let server = Server::open();
+    let mut slow = server.connect();
+    slow.check("SUBSCRIBE news\r\n", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n");
+
+    // The system's buffers do not hold this message.
+    let len_bytes = 16 * MESSAGE_LEN_BYTES;
+    let rest = format!("$4\r\nnews\r\n${len_bytes}\r\n{}\r\n", "x".repeat(len_bytes));
+    server.connect().check(&format!("*3\r\n$7\r\nPUBLISH\r\n{rest}"), ":1\r\n");
+    let head = "*3\r\n$7\r\nmessage\r\n";
+    assert_eq!(slow.read(head.len()), head);
+
+    slow.send("PING\r\n");
+    assert!(slow.read(rest.len()) == rest);
+    slow.check("", "*2\r\n$4\r\npong\r\n$0\r\n\r\n");
+}
+
+#[test]
 fn a_client_that_caches_learns_of_changes_after_its_replies() {
     let server = Server::open();
     let mut caching = server.connect();
