@@ -154,7 +154,8 @@ impl Disks {
     }
 
     /// Decides which shards may move to this node. `held_bytes` returns the size of a shard in the
-    /// measurement.
+    /// measurement, or `u64::MAX` if this node is a voter. A voter lacks nothing, although the
+    /// reported size follows a delete only after minutes.
     pub fn admit_shards(
         &mut self,
         measurement: Measurement<'_>,

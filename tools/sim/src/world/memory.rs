@@ -48,8 +48,10 @@ impl World {
         let measurement = Measurement { process, available_bytes, client_bytes: 0, shards };
         running.monitor.on_memory(measurement, running.known.list());
 
-        let size = |(id, thread): (&GroupId, &ApplyThread)| {
-            Some((*id, thread.redis_status()?.memory_bytes))
+        let size = |(shard, thread): (&GroupId, &ApplyThread)| {
+            let len_bytes = thread.redis_status()?.memory_bytes;
+            let is_voter = running.group(*shard)?.raft().configuration().is_voter(id);
+            Some((*shard, if is_voter { u64::MAX } else { len_bytes }))
         };
         let held: BTreeMap<_, _> = running.machines().iter().filter_map(size).collect();
         let held_bytes = |shard| held.get(&shard).copied().unwrap_or(0);

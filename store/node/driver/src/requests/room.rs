@@ -59,8 +59,12 @@ impl Handle {
         // The sizes are read first, so that no other lock is taken under that of the monitor.
         let registry = self.inner.registry.load();
         let measured = registry.shards.iter().filter(|(id, _)| metadata.usage.contains_key(id));
-        let held: BTreeMap<_, _> =
-            measured.map(|(id, shard)| (*id, shard.group.redis().status.memory_bytes)).collect();
+        let mut held = BTreeMap::new();
+        for (id, shard) in measured {
+            let is_voter = shard.group.status.borrow().members.is_voter(self.inner.me);
+            let len_bytes = shard.group.redis().status.memory_bytes;
+            held.insert(*id, if is_voter { u64::MAX } else { len_bytes });
+        }
         let held_bytes = |shard| held.get(&shard).copied().unwrap_or(0);
         monitor.with(|monitor| {
             monitor.disks_mut().admit_shards(measurement, &metadata, &held_bytes);
