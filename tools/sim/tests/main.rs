@@ -14,6 +14,7 @@ mod links;
 mod low_disks;
 mod members;
 mod oracle;
+mod overload;
 mod page;
 mod protocols;
 mod recovery;

@@ -19,6 +19,7 @@ impl Default for Settings {
             network: NetworkSettings::default(),
             disk: DiskSettings::default(),
             apply_max_us: 500,
+            overload: false,
             bounds: Bounds::default(),
             clocks: Vec::new(),
             first_index: 0,

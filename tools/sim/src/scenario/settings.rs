@@ -20,6 +20,10 @@ pub struct Settings {
     pub disk: DiskSettings,
     /// Maximum time in which a state machine applies a batch of entries.
     pub apply_max_us: u64,
+    /// Whether this time counts as work, and not as waiting for a disk. Then nodes hold back and
+    /// refuse writes of keys, and some clients leave before their response.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub overload: bool,
     pub bounds: Bounds,
     /// In order of node ids.
     pub clocks: Vec<ClockSettings>,

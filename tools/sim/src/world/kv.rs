@@ -41,7 +41,11 @@ impl<'a> KvFrontEnd<'a> {
         let deadline = self.host.clock.local(now) + timeout;
         let require_leader = self.requires_leader(request);
         let write = WriteRequest { envelope, deadline, require_leader };
-        self.host.up().connections.add_write(write, &mut self.env.timeline);
+        let connections = &mut self.host.up().connections;
+        connections.add_write(write, &mut self.env.timeline);
+        if self.env.scenario.settings.overload && request < FIRST_PROBE {
+            connections.plan_leave(request, timeout, &mut self.env.timeline);
+        }
     }
 
     /// Proposes a change of the member list. The node repeats it until the list contains the
@@ -125,8 +129,12 @@ impl<'a> KvFrontEnd<'a> {
 
     pub fn on_failed(&mut self, request: RequestId, failure: RequestFailure) {
         let now = self.env.now();
-        self.env.oracle(DEFAULT_GROUP).on_failed(now, request, failure);
-        if self.requests.remove(request).is_some() {
+        let is_awaited = self.requests.remove(request).is_some();
+        // For a client that has left, the outcome stays unknown.
+        if is_awaited || !self.env.scenario.settings.overload {
+            self.env.oracle(DEFAULT_GROUP).on_failed(now, request, failure);
+        }
+        if is_awaited {
             self.requests.respond(request, Response::Failed(failure), self.env);
         }
     }

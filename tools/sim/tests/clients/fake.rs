@@ -108,6 +108,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         network,
         disk: DiskSettings { sync_max_us: 1, segment_kib: 1, persist_every_ms: 1, max_batch: 1 },
         apply_max_us: 1,
+        overload: false,
         bounds,
         clocks: vec![ClockSettings { offset_ms: 0, drift_ppm: 0 }; 3],
         first_index: 1,

@@ -10,9 +10,12 @@ use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Input, ReadRequest, WriteRequest};
 use quorate_types::Time;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Maximum time for which requests are collected before a step.
 const ROUND_MAX_NS: u64 = 20 * MS;
+/// Under overload, the client of 1 of this many writes leaves.
+const LEAVE_CHANCE: u64 = 4;
 
 pub struct Connections {
     owner: Incarnation,
@@ -32,6 +35,15 @@ impl Connections {
     pub fn add_write(&mut self, write: WriteRequest, timeline: &mut Timeline) {
         self.round.0.push(write);
         self.schedule_round(timeline);
+    }
+
+    /// Lets some clients leave before the timeout of their write.
+    pub fn plan_leave(&self, request: u64, timeout: Duration, timeline: &mut Timeline) {
+        let mut rng = timeline.decide(Topic::Client, self.owner.node);
+        if rng.chance(1, LEAVE_CHANCE) {
+            let wait = rng.below(timeout.as_nanos() as u64 + 1);
+            timeline.schedule_local(self.owner, wait, Local::Abandon { request });
+        }
     }
 
     pub fn add_read(&mut self, read: ReadRequest, timeline: &mut Timeline) {

@@ -85,6 +85,8 @@ pub enum Local {
     LogReport { groups: BTreeMap<GroupId, Durable> },
     /// The node handles the requests that it has collected.
     Round,
+    /// The client of a write to the default keyspace leaves, unless it has its response.
+    Abandon { request: u64 },
     /// The timer of the monitor.
     MonitorTick { at: Time },
     /// Maintenance of the log.

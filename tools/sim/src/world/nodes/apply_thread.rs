@@ -289,7 +289,13 @@ impl ApplyThread {
     }
 
     /// Passes a report of the state machine to the node, in order.
-    pub fn report(&mut self, input: Input, env: &mut Environment) {
+    pub fn report(&mut self, mut input: Input, env: &mut Environment) {
+        if env.scenario.settings.overload
+            && let Input::Applied { steps, .. } = &mut input
+        {
+            *steps = u64::MAX;
+        }
+
         let delay = env.timeline.decide(Topic::Report, self.owner.node).below(REPORT_MAX_NS);
         self.reports_at = self.reports_at.max(Time(env.now().0 + delay));
         env.timeline.schedule_local_at(self.owner, self.reports_at, Local::Report(input));

@@ -16,6 +16,7 @@ use quorate_consensus::raft::Role;
 use quorate_control::Outcome;
 use quorate_control::monitor::Monitor;
 use quorate_membership::Access;
+use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{
     Effect, Input, MachineEffect, MachineInput, PeerMessage, RedisResponse, ShardWorker,
 };
@@ -62,6 +63,10 @@ impl World {
             Local::Round => {
                 let input = running.connections.take_round();
                 self.step(id, input);
+            }
+            Local::Abandon { request } => {
+                self.kv(id).on_failed(request, RequestFailure::TimedOut);
+                self.step(id, Input::Abandoned { group: DEFAULT_GROUP, sequence: request });
             }
             Local::Housekeeping => running.log.on_housekeeping(disk, env),
 
