@@ -33,8 +33,9 @@ use tokio_util::either::Either;
 
 /// Maximum number of open calls on a connection; etcd has no limit.
 const MAX_STREAMS: u32 = 1 << 16;
-/// How much of a call a client may send before the server reads it.
-const STREAM_WINDOW_LEN_BYTES: u32 = 2 << 20;
+/// How much of a call a client may send before the server reads it. The rest of a request that
+/// waits for memory stays with its client.
+const STREAM_WINDOW_LEN_BYTES: u32 = 256 << 10;
 /// The same for all calls of a connection.
 const CONNECTION_WINDOW_LEN_BYTES: u32 = 4 << 20;
 /// The longest path and headers of HTTP/1.1. They are in memory before anybody has logged in.
