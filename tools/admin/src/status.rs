@@ -262,6 +262,13 @@ fn print_usage(status: &NodeStatus) {
         rows.push([name, in_memory, disk, history, quota, conversion]);
     }
 
+    let in_use = status.keyspaces.iter().filter(|keyspace| keyspace.history.is_none());
+    let in_use_bytes: u64 = in_use.map(|keyspace| keyspace.live_len_bytes).sum();
+    let hidden_bytes = memory.data_bytes.saturating_sub(in_use_bytes);
+    if hidden_bytes > 0 {
+        rows.push(in_memory("deleted keyspaces, and copies of jobs", Some(hidden_bytes)));
+    }
+
     for user in &memory.users {
         let owner = user
             .name
