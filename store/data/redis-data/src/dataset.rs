@@ -518,6 +518,13 @@ impl Dataset {
         )
     }
 
+    /// As [`Dataset::reserve`], without a margin for other shards. A job writes to all of them at
+    /// full speed, and watches the memory of all replicas itself.
+    pub(crate) fn reserve_for_job(&mut self, more: usize) -> bool {
+        let meter = self.budget.meter().map(|meter| &**meter);
+        self.write_limits.reserve(&self.state, meter, more, 0, 0, false)
+    }
+
     /// Sets how far the wall clock is ahead of the time that commands are evaluated with. It is
     /// used to interpret absolute times from clients, and is not part of the state.
     pub fn set_wall_clock_ahead(&mut self, ahead_ms: i64) {

@@ -17,6 +17,9 @@ use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 use std::fmt;
 
+/// The log entries and write buffers of a large copy.
+const COPY_BUFFER_BYTES: u64 = 96 << 20;
+
 /// A shard cannot grow, because the member with this name is full.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NoRoom {
@@ -132,7 +135,9 @@ impl Cluster<'_> {
 /// its size in both. `None` stands for no limit.
 #[must_use]
 pub fn room_bytes(free_memory_bytes: Option<u64>, spare_disk_bytes: Option<u64>) -> u64 {
-    let in_memory = free_memory_bytes.map(|free_bytes| free_bytes / 4 * 3);
+    let without_buffers = |free_bytes: u64| free_bytes - (free_bytes / 2).min(COPY_BUFFER_BYTES);
+    let in_memory =
+        free_memory_bytes.map(|free_bytes| without_buffers(free_bytes).min(free_bytes / 4 * 3));
     let on_disk = spare_disk_bytes.map(|spare_bytes| spare_bytes / 2);
     in_memory.into_iter().chain(on_disk).min().unwrap_or(u64::MAX)
 }

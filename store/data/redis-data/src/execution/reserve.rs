@@ -244,6 +244,14 @@ mod tests {
     }
 
     #[test]
+    fn the_speed_of_a_job_does_not_refuse_its_data() {
+        let mut shard = Dataset::new(1);
+        shard.set_memory_meter(Some(Arc::new(Growth(AtomicU64::new(50 << 20)))));
+        shard.set_slots(Some(0..=16383));
+        assert!(shard.reserve_for_job(1 << 20) && !shard.reserve(1 << 20, 0));
+    }
+
+    #[test]
     fn a_shard_of_a_cache_accepts_small_commands_unless_they_arrive_very_fast() {
         for (grown_mib, is_accepted) in [(30, true), (40, false)] {
             let mut shard = Dataset::new(1);

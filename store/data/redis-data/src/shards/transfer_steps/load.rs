@@ -46,7 +46,7 @@ impl Dataset {
         applied: &mut Vec<Effect>,
     ) -> TransferResponse {
         self.budget().begin();
-        let has_room = self.reserve(values.len_bytes(), 0);
+        let has_room = self.reserve_for_job(values.len_bytes());
         self.end_request();
         if !has_room && !values.effects.is_empty() {
             return TransferResponse::Refused(ResourceLimit::Memory.reason().to_owned());
