@@ -365,7 +365,8 @@ impl MemoryMeter for Memory {
 
     fn client_bytes(&self) -> u64 {
         let held = &self.pool().held;
-        (held.of(Purpose::Connections) + held.of(Purpose::Requests)) as u64
+        let bulk_bytes = self.0.bulk_bytes.load(Relaxed);
+        (held.of(Purpose::Connections) + held.of(Purpose::Requests) + bulk_bytes) as u64
     }
 
     fn on_footprint(&self, footprint: Footprint, shards: &[ShardUsage]) {

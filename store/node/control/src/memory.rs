@@ -16,7 +16,7 @@ use quorate_redis_data::{Footprint, ProcessMemory, ShardUsage, usable_memory_byt
 use quorate_types::bug;
 
 /// New data explains at most this many times its size in new memory.
-const OVERHEAD_MAX: u64 = 4;
+const OVERHEAD_MAX: u64 = 2;
 /// The room is ample up to this many sixteenths of the limit.
 const AMPLE_SIXTEENTHS: u64 = 14;
 /// A replica pauses from this many. Equal nodes differ less than these two numbers do, so they
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn buffers_count_only_if_the_data_grows_beside_them() {
         check(false, &[(1_000, 1_200, Ample), (1_000, 2_000, Ample), (1_000, 1_200, Ample)]);
-        check(false, &[(1_000, 1_200, Ample), (1_040, 2_000, Ample), (1_110, 2_000, Low)]);
+        check(false, &[(1_000, 1_200, Ample), (1_100, 2_000, Ample), (1_210, 2_000, Low)]);
     }
 
     #[test]
@@ -234,7 +234,7 @@ mod tests {
     fn deleted_data_makes_room_although_the_process_keeps_its_size() {
         check(false, &[(1_200, 1_700, Low), (1_100, 1_700, Tight), (600, 1_700, Ample)]);
         check(false, &[(1_200, 1_700, Low), (600, 1_700, Ample), (1_200, 1_700, Low)]);
-        check(false, &[(1_200, 1_700, Low), (0, 200, Ample), (600, 1_700, Low)]);
+        check(false, &[(1_200, 1_700, Low), (0, 200, Ample), (750, 1_700, Low)]);
     }
 
     #[test]
