@@ -128,7 +128,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.store.on_out_of_memory(database);
             return Some(ResourceLimit::Memory.transaction_refusal());
         }
-        let _memory = match self.memory_for(&commands).await {
+        let _memory = match Box::pin(self.memory_for(&commands)).await {
             Ok(memory) => memory,
             Err(failure) => return Some(failure.reply()),
         };

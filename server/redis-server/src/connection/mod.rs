@@ -606,13 +606,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.session.list_only_own_shards(self.state.is_cluster_client());
 
         let mut batch = std::mem::take(&mut self.batch);
-        let _memory = match self.memory_for(&batch).await {
-            Ok(memory) => memory,
-            Err(failure) => {
-                self.write_replies(Err(failure), count).await?;
-                return Ok(());
-            }
-        };
+        let memory =
+            if is_large(&batch) { Some(Box::pin(self.memory_for(&batch)).await) } else { None };
+        if let Some(Err(failure)) = memory {
+            self.write_replies(Err(failure), count).await?;
+            return Ok(());
+        }
 
         while !batch.is_empty() {
             // After a long reply, the rest of the batch may have to be executed again.
@@ -655,29 +654,26 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         Ok(())
     }
 
-    /// Takes the memory that the store needs for these commands. Large writes wait for it.
-    #[inline]
+    /// Takes the memory that the store needs for a [large](is_large) request. Writes wait for it.
     async fn memory_for(
         &mut self,
         commands: &[Command],
     ) -> Result<(Option<Charge>, Option<Reserved>), CommandFailure> {
         let charge = self.charge_arguments(commands)?;
-        let writes = commands.iter().filter(|command| command.spec().may_take_memory());
-        let written_bytes: usize = writes.flat_map(Command::arguments).map(Bytes::len).sum();
+        let written_bytes = written_bytes(commands);
         if written_bytes < LARGE_WRITE_LEN_BYTES {
             return Ok((charge, None));
         }
 
         self.is_now_fresh = false;
         let memory = &self.state.port.config.memory;
-        let reserved = Box::pin(memory.reserve_later(WRITE_COPIES * written_bytes)).await;
+        let reserved = memory.reserve_later(WRITE_COPIES * written_bytes).await;
         Ok((charge, Some(reserved.ok_or(CommandFailure::NoMemory)?)))
     }
 
     /// Charges the memory that the store needs for the arguments of a long request.
-    #[inline]
     fn charge_arguments(&self, commands: &[Command]) -> Result<Option<Charge>, CommandFailure> {
-        let count: usize = commands.iter().map(|command| command.arguments().len()).sum();
+        let count = argument_count(commands);
         if count <= FREE_ARGUMENTS {
             return Ok(None);
         }
@@ -844,6 +840,23 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         seen.traffic.sent_len_bytes = self.wire.sent_len_bytes;
         seen.active_at = self.now;
     }
+}
+
+/// Whether these commands need memory from the pool. Most do not.
+#[inline]
+fn is_large(commands: &[Command]) -> bool {
+    argument_count(commands) > FREE_ARGUMENTS || written_bytes(commands) >= LARGE_WRITE_LEN_BYTES
+}
+
+#[inline]
+fn argument_count(commands: &[Command]) -> usize {
+    commands.iter().map(|command| command.arguments().len()).sum()
+}
+
+#[inline]
+fn written_bytes(commands: &[Command]) -> usize {
+    let writes = commands.iter().filter(|command| command.spec().may_take_memory());
+    writes.flat_map(Command::arguments).map(Bytes::len).sum()
 }
 
 /// The limits for requests. Before authentication, only short ones are accepted.
