@@ -152,6 +152,14 @@ impl Memory {
         self.0.is_full.load(Relaxed)
     }
 
+    /// Whether the limit is far below the size of the process. With that, an operator asks for
+    /// refusals as in Redis, even on a node without the data.
+    #[must_use]
+    pub fn has_tiny_limit(&self) -> bool {
+        let ProcessMemory { max, used } = self.last_process();
+        (1..used / 16).contains(&max)
+    }
+
     /// Whether the process was too large within the last minute, although its data fitted.
     #[must_use]
     pub fn was_unexplained(&self) -> bool {

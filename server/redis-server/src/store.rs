@@ -130,9 +130,9 @@ pub trait Store: Clone + Send + Sync + 'static {
         memory: Memory,
     ) -> impl Future<Output = Result<DumpFile, Reply>> + Send;
 
-    /// Whether each write to this database needs more memory on this node. A cache evicts keys
-    /// instead. If this node lacks some shards, the store checks the replicas of each.
-    fn grows_here(&self, database: u16) -> bool;
+    /// Whether the full `memory` of this node stops all growth of this database. A cache evicts
+    /// keys instead. If this node lacks some shards, the store checks the replicas of each.
+    fn is_stopped_by(&self, memory: &Memory, database: u16) -> bool;
 
     /// Whether this node cannot execute writes in this database, while other nodes may: it reaches
     /// no leader of the keyspace or too few replicas, it is in a minority that lacks some shards,

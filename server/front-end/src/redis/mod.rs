@@ -140,11 +140,12 @@ impl Inner {
         if status.role.is_none() { Some(self.handle.node_id()) } else { status.leader }
     }
 
-    /// As [`Store::grows_here`].
-    fn grows_here(&self, keyspace: &Keyspace) -> bool {
+    /// As [`Store::is_stopped_by`].
+    fn is_stopped_by(&self, memory: &Memory, keyspace: &Keyspace) -> bool {
         let me = self.handle.node_id();
-        keyspace.declaration().needs_free_memory()
-            && keyspace.shards().all(|shard| shard.status().borrow().members.contains(me))
+        let has_all =
+            || keyspace.shards().all(|shard| shard.status().borrow().members.contains(me));
+        keyspace.declaration().needs_free_memory() && (memory.has_tiny_limit() || has_all())
     }
 }
 
@@ -291,8 +292,10 @@ impl RedisSession {
         let takes_memory = commands.iter().any(|command| command.spec().may_take_memory());
         if takes_memory
             && memory.is_full()
-            && let Some(keyspace) =
-                self.databases.get(database).filter(|keyspace| self.store.grows_here(keyspace))
+            && let Some(keyspace) = self
+                .databases
+                .get(database)
+                .filter(|keyspace| self.store.is_stopped_by(memory, keyspace))
         {
             record_out_of_memory(&self.store.handle, keyspace);
             return ResourceLimit::Memory.refusal();
@@ -428,8 +431,10 @@ impl Store for RedisStore {
         Ok(DumpFile { chunks, writing })
     }
 
-    fn grows_here(&self, database: u16) -> bool {
-        self.current().get(database).is_none_or(|keyspace| self.inner.grows_here(keyspace))
+    fn is_stopped_by(&self, memory: &Memory, database: u16) -> bool {
+        self.current()
+            .get(database)
+            .is_none_or(|keyspace| self.inner.is_stopped_by(memory, keyspace))
     }
 
     fn is_cut_off(&self, database: u16) -> bool {

@@ -227,7 +227,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Whether this node has no memory for more data in this database.
     fn is_full(&self, database: u16) -> bool {
-        self.state.port.config.memory.is_full() && self.store.grows_here(database)
+        let memory = &self.state.port.config.memory;
+        memory.is_full() && self.store.is_stopped_by(memory, database)
     }
 
     /// Adds a command to the batch or the transaction, unless it needs more.

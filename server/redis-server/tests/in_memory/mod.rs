@@ -452,7 +452,7 @@ impl Store for InMemory {
         Ok(DumpFile { chunks, writing: tokio::spawn(async { Ok(()) }) })
     }
 
-    fn grows_here(&self, _database: u16) -> bool {
+    fn is_stopped_by(&self, _: &Memory, _database: u16) -> bool {
         true
     }
 
