@@ -205,7 +205,7 @@ mod tests {
                 (1_200, 1_700, AboveLimit),
                 (1_300, 1_800, Full),
                 (1_300, 1_500, Full),
-                (1_500, 2_050, Exhausted),
+                (1_600, 2_050, Exhausted),
             ],
         );
     }
