@@ -74,8 +74,9 @@ struct Measured {
     has_shrunk: bool,
     /// When the last guard has last acted.
     guarded_at: Option<Instant>,
-    /// When the allocator has last returned its free memory.
-    returned_at: Instant,
+    /// When the allocator has last returned its free memory. `None` until a node reports
+    /// footprints: a program without one keeps its allocator to itself.
+    returned_at: Option<Instant>,
     /// New data before and after the last footprint. It may not show either.
     unmeasured_bytes: [u64; 2],
     /// New data that other nodes may not have measured, and since when it is counted.
@@ -129,7 +130,7 @@ impl Memory {
             caches: CacheBudget::default(),
             has_shrunk: false,
             guarded_at: None,
-            returned_at: Instant::now(),
+            returned_at: None,
             unmeasured_bytes: [0; 2],
             grown: (0, Instant::now()),
         };
@@ -284,9 +285,9 @@ impl Memory {
         let interval = if is_above { RETURN_INTERVAL } else { IDLE_RETURN_INTERVAL };
 
         let returned_at = &mut self.0.state.hold().returned_at;
-        let is_due = returned_at.elapsed() >= interval;
+        let is_due = returned_at.is_some_and(|at| at.elapsed() >= interval);
         if is_due {
-            *returned_at = Instant::now();
+            *returned_at = Some(Instant::now());
         }
         is_due
     }
@@ -381,6 +382,7 @@ impl MemoryMeter for Memory {
         let process = self.last_process();
         let state = &mut *self.0.state.hold();
         state.footprint = footprint;
+        state.returned_at.get_or_insert_with(Instant::now);
         state.unmeasured_bytes = [state.unmeasured_bytes[1], 0];
 
         self.decide(state, process);
