@@ -4,7 +4,7 @@
 //! [`CatalogChange`](crate::CatalogChange). So whoever reads the record knows what is left to do or
 //! to undo.
 
-use crate::load::{KeyChanges, Load};
+use crate::load::{KeyChanges, Load, Preview};
 use crate::member::Member;
 use quorate_types::{GroupId, NodeId, layout};
 use std::collections::BTreeSet;
@@ -96,7 +96,8 @@ pub struct Progress {
     pub compared: u64,
     /// The keys that were left out.
     pub skipped: u64,
-    /// What a load changes in a serving keyspace.
+    /// What a load would change in a serving keyspace, and what it has changed.
+    pub preview: Preview,
     pub changes: KeyChanges,
     /// When that keyspace last had none of them: for Redis data in milliseconds since 1970, for
     /// etcd keys as a revision.
@@ -130,7 +131,7 @@ pub enum MemberStep {
 
 layout! {
     struct Job { task, keyspaces, user, phase, epoch, runner, hidden, progress, started_s, advanced_s }
-    struct Progress { keys, loaded, compared, skipped, changes, unchanged_ms, unchanged_revision, pause_ms, note, needs_operator }
+    struct Progress { keys, loaded, compared, skipped, preview, changes, unchanged_ms, unchanged_revision, pause_ms, note, needs_operator }
     enum MemberStep: "change of the members" {
         1 = Add { member },
         2 = Remove { id, abandons },

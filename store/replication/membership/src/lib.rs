@@ -58,7 +58,7 @@ pub use rules::bootstrap::Bootstrapper;
 pub use job::{Job, JobId, MemberStep, Phase, Progress, RUNNING_JOBS_MAX, Task};
 pub use known_members::{Access, AccessRefusal, GroupNeeds, KnownMembers};
 pub use list::{ClusterMetadata, GroupPlacement, InitialVoters, VOTERS_MAX};
-pub use load::{KeyChanges, Load, Merge, MergeMode, Sealed, Selection};
+pub use load::{KeyChanges, Load, Merge, MergeMode, Preview, Sample, Sealed, Selection};
 pub use member::{Member, is_same_address};
 pub use placement::handover_turns::HandoverTurns;
 pub use placement::preferred_leader::PreferredLeader;

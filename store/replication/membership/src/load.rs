@@ -4,6 +4,11 @@
 //! Source: ADR 51.
 
 use quorate_types::{Bytes, GroupId, layout};
+use std::collections::BTreeMap;
+
+/// A preview has this many keys for each kind of change, and this many bytes of each key.
+const SAMPLES_MAX: usize = 5;
+const SAMPLE_BYTES_MAX: usize = 100;
 
 /// The task of such a job. The command fills a hidden keyspace, and the controller does the rest.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,9 +60,11 @@ pub enum MergeMode {
     Import,
 }
 
-/// Some keys, by their prefixes. The default has all keys.
+/// Some keys, by their databases and prefixes. The default has all keys.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Selection {
+    /// Empty for all databases, and for etcd keys.
+    pub databases: Vec<u16>,
     /// Empty for all keys.
     pub prefixes: Vec<Bytes>,
     pub excluded: Vec<Bytes>,
@@ -71,11 +78,35 @@ pub struct KeyChanges {
     pub deleted: u64,
 }
 
+/// What a merge would change, as the operator sees it before the approval.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Preview {
+    /// Only those with a change. etcd keys are in database 0.
+    pub databases: BTreeMap<u16, KeyChanges>,
+    /// The first few keys for each kind of change.
+    pub samples: Vec<Sample>,
+    /// Whether the changes need several writes, so that readers can see a part of them.
+    pub shows_parts: bool,
+}
+
+/// One key that a merge would change.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Sample {
+    pub database: u16,
+    /// Cut after 100 bytes.
+    pub key: Bytes,
+    /// Whether the key exists before the merge, and afterward.
+    pub existed: bool,
+    pub exists: bool,
+}
+
 layout! {
+    struct Preview { databases, samples, shows_parts }
+    struct Sample { database, key, existed, exists }
     struct Load { source, token, declaration, into, len_bytes, sealed, is_approved, overwrites_nothing }
     struct Sealed { epoch, keys, expiring }
     struct Merge { mode, selection }
-    struct Selection { prefixes, excluded }
+    struct Selection { databases, prefixes, excluded }
     struct KeyChanges { created, changed, deleted }
     enum MergeMode: "mode of a merge" {
         1 = Undo,
@@ -86,6 +117,12 @@ layout! {
 
 impl Selection {
     #[must_use]
+    pub fn has_database(&self, database: u16) -> bool {
+        self.databases.is_empty() || self.databases.contains(&database)
+    }
+
+    /// Whether the prefixes select the key.
+    #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         let has_any = |prefixes: &[Bytes]| prefixes.iter().any(|prefix| key.starts_with(prefix));
         (self.prefixes.is_empty() || has_any(&self.prefixes)) && !has_any(&self.excluded)
@@ -93,7 +130,7 @@ impl Selection {
 
     #[must_use]
     pub fn has_all(&self) -> bool {
-        self.prefixes.is_empty() && self.excluded.is_empty()
+        self.databases.is_empty() && self.prefixes.is_empty() && self.excluded.is_empty()
     }
 
     /// The first key from this one on that has one of the prefixes.
@@ -103,6 +140,31 @@ impl Selection {
             return Some(key);
         }
         self.prefixes.iter().filter(|prefix| **prefix > key).min().cloned()
+    }
+}
+
+impl Preview {
+    /// Counts a change of one key, by whether it exists before and afterward.
+    pub fn count(&mut self, database: u16, key: &[u8], existed: bool, exists: bool) {
+        self.databases.entry(database).or_default().count(existed, exists);
+
+        let is_alike = |sample: &&Sample| (sample.existed, sample.exists) == (existed, exists);
+        if self.samples.iter().filter(is_alike).count() < SAMPLES_MAX {
+            let key = Bytes::copy_from_slice(&key[..key.len().min(SAMPLE_BYTES_MAX)]);
+            self.samples.push(Sample { database, key, existed, exists });
+        }
+    }
+
+    /// The changes of all databases.
+    #[must_use]
+    pub fn total(&self) -> KeyChanges {
+        let mut total = KeyChanges::default();
+        for changes in self.databases.values() {
+            total.created += changes.created;
+            total.changed += changes.changed;
+            total.deleted += changes.deleted;
+        }
+        total
     }
 }
 

@@ -188,7 +188,7 @@ impl Args {
         let excluded = self.exclude.iter().cloned().map(Bytes::from).chain(services).collect();
         Merge {
             mode: if self.missing { MergeMode::Missing } else { MergeMode::Undo },
-            selection: Selection { prefixes, excluded },
+            selection: Selection { databases: Vec::new(), prefixes, excluded },
         }
     }
 

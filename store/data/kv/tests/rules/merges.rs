@@ -66,7 +66,11 @@ fn an_undo_skips_keys_with_a_lease_and_does_nothing_after_its_end() {
 fn an_undo_holds_its_keys_also_after_a_restart() {
     let engine = MemoryEngine::new();
     let mut kv = Kv::open(engine.open("kv").unwrap()).unwrap();
-    let selection = Selection { prefixes: vec![bytes("m/")], excluded: vec![bytes("m/free/")] };
+    let selection = Selection {
+        databases: Vec::new(),
+        prefixes: vec![bytes("m/")],
+        excluded: vec![bytes("m/free/")],
+    };
     step(&mut kv, 1, MergeStep::Begin(Merge { mode: MergeMode::Undo, selection }));
     kv.commit().unwrap();
     let mut kv = Kv::open(engine.open("kv").unwrap()).unwrap();

@@ -13,7 +13,7 @@ pub fn selects(merge: &Merge, database: u16, key: &[u8]) -> bool {
     if database >= DATABASES_MAX || is_service_key(key) {
         return merge.mode != MergeMode::Missing && merge.selection.has_all();
     }
-    merge.selection.contains(key)
+    merge.selection.has_database(database) && merge.selection.contains(key)
 }
 
 pub(super) struct Replaced {

@@ -111,6 +111,7 @@ pub(crate) fn task(change: usize, keyspace: &Keyspace, is_missing: bool) -> Task
     let mode = if is_missing { MergeMode::Missing } else { MergeMode::Undo };
     let leased = LEASED.into_iter().filter(|_| keyspace.id == DEFAULT_GROUP);
     let selection = Selection {
+        databases: Vec::new(),
         prefixes: leased.chain([RESTORED]).map(Bytes::from).collect(),
         excluded: Vec::new(),
     };
