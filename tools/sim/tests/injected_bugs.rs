@@ -437,7 +437,7 @@ const STAGED: [Bug; 6] = [
 /// rows. The next one by `quorate-redis-data`, nine by `quorate-node`, two by `quorate-consensus`,
 /// two by `quorate-control`, then by `quorate-leaderless`, and from `LateResponseSaved` on by the
 /// services.
-const ELSEWHERE: [Bug; 40] = [
+const ELSEWHERE: [Bug; 42] = [
     bugs::NESTED_TXN_UNCHECKED,
     bugs::OLD_PERMISSIONS_ACCEPTED,
     bugs::LATE_WRITE_UNREAD,
@@ -447,6 +447,8 @@ const ELSEWHERE: [Bug; 40] = [
     bugs::SPILLED_TOMBSTONE_UNREAD,
     bugs::FLUSH_SKIPS_SPILLED,
     bugs::LOCKED_KEY_EXPIRES,
+    bugs::UNDO_LOCKS_NOTHING,
+    bugs::UNDO_WRITE_REPEATED,
     bugs::WATCH_OUTLIVES_LEADER,
     bugs::READ_WAITS_FOR_DELETED_COPY,
     bugs::REPEATED_AFTER_RESTART,

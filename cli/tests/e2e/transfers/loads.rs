@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The report of a command, or its error.
-fn quorate(endpoints: &str, line: &str) -> Result<Value, String> {
+pub(super) fn quorate(endpoints: &str, line: &str) -> Result<Value, String> {
     let output =
         run(&format!("{line} --json --endpoints {endpoints}").split(' ').collect::<Vec<_>>());
     if output.status.success() {
@@ -26,7 +26,7 @@ fn quorate(endpoints: &str, line: &str) -> Result<Value, String> {
     }
 }
 
-fn changes(report: &Value) -> Value {
+pub(super) fn changes(report: &Value) -> Value {
     json!(["created", "changed", "deleted"].map(|name| &report["changes"][name]))
 }
 
@@ -161,7 +161,7 @@ fn an_undo_of_some_redis_keys_keeps_the_others_and_can_be_undone() {
 }
 
 /// Takes new snapshots, and returns a moment that all keyspaces have.
-fn backed_up(cluster: &Cluster, dir: &Path) -> String {
+pub(super) fn backed_up(cluster: &Cluster, dir: &Path) -> String {
     let enable =
         || quorate(&cluster.endpoints(), &format!("backup enable {}", dir.display())).unwrap();
     enable();

@@ -22,4 +22,9 @@ quorate_types::bugs! {
     EXPORT_SKIPS_DELETES, "export-skips-deletes", "A key that is deleted during a conversion stays in the destination.";
     EXPORT_IGNORES_FLUSH, "export-ignores-flush", "An export continues after its database was flushed.";
     LOADED_VALUE_MERGED, "loaded-value-merged", "A collection that is sent again is added to the one that the destination has.";
+    // Merges.
+    UNDO_HOLDS_NOTHING, "undo-holds-nothing", "Clients can write the keys that an undo has already compared.";
+    UNDO_LOCKS_NOTHING, "undo-locks-nothing", "Clients can read the keys of a small undo between its writes.";
+    UNDO_IGNORES_PREPARED, "undo-ignores-prepared", "An undo compares keys that a prepared transaction is about to write.";
+    UNDO_WRITE_REPEATED, "undo-write-repeated", "A shard executes a repeated write of an undo again.";
 }

@@ -225,7 +225,9 @@ impl Dataset {
     /// exist.
     pub fn apply(&mut self, effect: &Effect) -> Applied {
         // The last database has the transactions, which stay here.
-        let is_exported = self.export.is_some() && effect.database <= self.script_database();
+        let is_exported = self.export.as_ref().is_some_and(|export| {
+            (export.first_database..=self.script_database()).contains(&effect.database)
+        });
         let applied =
             if is_exported { self.apply_and_export(effect) } else { self.state.apply(effect) };
         self.dispose();

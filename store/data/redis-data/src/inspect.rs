@@ -34,6 +34,13 @@ impl<'a> Held<'a> {
     pub(crate) fn of(entry: Entry<'a>) -> Held<'a> {
         Held { key: entry.name, value: entry.value, expires_at_ms: entry.expires_at_ms }
     }
+
+    /// About how much memory the key needs, with its value and its place in a table.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        const PLACE_BYTES: usize = 16;
+        (PLACE_BYTES + self.key.len() + self.value.memory_bytes()) as u64
+    }
 }
 
 /// One effect removes this many expired fields for each key that it may stand for.
@@ -185,7 +192,7 @@ impl Dataset {
     /// When the next key or field expires that is not locked, so that [`Dataset::due`] removes it.
     #[must_use]
     pub fn next_removal(&self) -> Option<UnixMs> {
-        if !self.has_prepared() {
+        if !self.has_locks() {
             return self.next_expiry();
         }
         let of_keys = self.state().next_to_expire().map(|(at_ms, ..)| at_ms);

@@ -3,8 +3,8 @@
 //! **Problem:** a backup or a dump can be larger than the memory of the command. Its size must be
 //! known before the first key is sent, and an attempt can begin again.
 //!
-//! **Idea:** each *part* of the source is read into a dataset, and exported twice: as values, and
-//! as checks of them.
+//! **Idea:** each *part* of the source is read into a dataset, and exported as values with
+//! their checks.
 //!
 //! **Invariant:** a destination that passes all checks, and has the keys of [`ValueFile::counts`],
 //! equals the source.
@@ -48,8 +48,7 @@ pub struct ValueFile {
 
 /// Where the pages of a part are in the file.
 struct Part {
-    values: Vec<Range<u64>>,
-    checks: Vec<Range<u64>>,
+    pages: Vec<Range<u64>>,
     counts: Counts,
 }
 
@@ -107,11 +106,9 @@ impl ValueFile {
         self.prune(&mut part, cutoff, is_wanted);
         self.survey(&part);
         self.hash.add(&part);
-        let mut export = LocalExport::begin(&mut part);
-        let values = self.write(&mut export, &mut part, Pass::Copy)?;
-        let checks = self.write(&mut export, &mut part, Pass::Compare)?;
+        let pages = self.write(&mut part)?;
         self.counts.add(&part.counts());
-        self.parts.push(Part { values, checks, counts: part.counts() });
+        self.parts.push(Part { pages, counts: part.counts() });
         Ok(())
     }
 
@@ -164,34 +161,33 @@ impl ValueFile {
         }
     }
 
-    fn write(
-        &self,
-        export: &mut LocalExport,
-        part: &mut Dataset,
-        pass: Pass,
-    ) -> io::Result<Vec<Range<u64>>> {
+    fn write(&self, part: &mut Dataset) -> io::Result<Vec<Range<u64>>> {
+        let mut export = LocalExport::begin(part);
         let mut pages = Vec::new();
-        while let Some(values) = export.read(part, pass).expect("the part does not change") {
+        while let Some(values) =
+            export.read(part, Pass::CopyChecked).expect("the part does not change")
+        {
             pages.push(self.file.append(&values.encoded())?);
         }
         Ok(pages)
     }
 
     fn read(&self, page: &Range<u64>) -> Result<Values, ValueFileError> {
-        Ok(decode_whole(self.file.read(page)?).map_err(io::Error::other)?)
+        let values = decode_whole(self.file.read(page)?).map_err(io::Error::other)?;
+        Ok(Values { position: page.start, ..values })
     }
 
-    /// The pages with effects. A large value has several ones, which must be loaded in order.
+    /// The pages, with their checks. A page after one without checks must be loaded after it.
     pub fn values(&self) -> impl Iterator<Item = Result<Values, ValueFileError>> {
-        self.parts.iter().flat_map(|part| &part.values).map(|page| self.read(page))
+        self.parts().flatten()
     }
 
-    /// The pages with checks.
+    /// Only the checks of the pages.
     pub fn checks(&self) -> impl Iterator<Item = Result<Values, ValueFileError>> {
-        self.parts.iter().flat_map(|part| &part.checks).map(|page| self.read(page))
+        self.values().map(|page| Ok(Values { effects: Vec::new(), ..page? }))
     }
 
-    /// For each part, its pages with effects, and then those with checks.
+    /// The pages of each part.
     pub fn parts(
         &self,
     ) -> impl Iterator<Item = impl Iterator<Item = Result<Values, ValueFileError>>> {
@@ -199,7 +195,7 @@ impl ValueFile {
     }
 
     fn pages_of(&self, part: &Part) -> impl Iterator<Item = Result<Values, ValueFileError>> {
-        part.values.iter().chain(&part.checks).map(|page| self.read(page))
+        part.pages.iter().map(|page| self.read(page))
     }
 
     /// Loads each part as a shard does, and compares it.

@@ -1,7 +1,7 @@
 //! The entry of the core.
 
 use crate::interface::{CallId, Cluster, Effect, Input, Notice, Outcome, Survey, Work};
-use crate::jobs::Jobs;
+use crate::jobs::{Jobs, RestoreLimits};
 use crate::need::Need;
 use crate::purge::Purges;
 use crate::rejoin::{Retirements, obsolete_successor};
@@ -28,6 +28,8 @@ pub struct Options {
     pub repair_after: Option<Duration>,
     /// [`INDEX_GAP`](quorate_node::forced_recovery::INDEX_GAP), except in the simulator.
     pub index_gap: u64,
+    /// [`RestoreLimits::DEFAULT`], except in the simulator.
+    pub restore_limits: RestoreLimits,
     /// It differs between nodes and starts.
     pub seed: u64,
     /// The CPU cores of the node.
@@ -69,7 +71,7 @@ impl Controller {
             survey: None,
             policy: ShardPolicy::default(),
             cores: options.cores,
-            jobs: Jobs::new(options.seed, options.index_gap),
+            jobs: Jobs::new(options.seed, options.index_gap, options.restore_limits),
             upkeep_at: now,
             check_backup_at: now,
             observe_at: now + ShardPolicy::INTERVAL,

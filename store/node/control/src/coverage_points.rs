@@ -7,4 +7,8 @@ quorate_types::coverage_points! {
     KEYSPACE_CONVERTED, "job: a conversion proposed its switch";
     KEYSPACE_COPIED, "job: a copy proposed to serve";
     KEYSPACE_RESTORED, "job: keys were restored in place";
+    KEYSPACE_SWITCHED, "job: loaded keys replaced a keyspace";
+    RESTORE_LOCKED, "job: a restore locked the keys that it changes";
+    RESTORE_IN_PARTS, "job: a restore was too large to appear at once";
+    RESTORE_TAKEN_OVER, "job: a runner continued the restore of another one";
 }

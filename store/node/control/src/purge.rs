@@ -5,7 +5,8 @@
 //! also pass on the steady clock of the node.
 
 use crate::interface::{Cluster, Effect, Survey};
-use quorate_node::declaration::{Change, Declarations, Hidden, KeyspaceState};
+use crate::jobs::is_backed_up;
+use quorate_node::declaration::{Change, Declarations, KeyspaceState};
 use quorate_types::{GroupId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,10 +62,10 @@ impl Purges {
             return false;
         }
         let Ok(declared) = Declarations::of_catalog(catalog) else { return false };
-        let is_archived =
-            |shard: &GroupId| survey.values().any(|report| report.archived.contains(shard));
         for deleted in declared.hidden().iter().filter(|hidden| due.contains(&hidden.keyspace.id)) {
-            if !cluster.has_backup || successors(&declared, deleted).iter().all(is_archived) {
+            let lineage = deleted.keyspace.lineage();
+            let successor = declared.iter().find(|serving| serving.lineage() == lineage);
+            if successor.is_none_or(|successor| is_backed_up(cluster, survey, successor)) {
                 let planned =
                     Change::Purge { id: deleted.keyspace.id }.plan(&cluster.metadata, cluster.me);
                 // A job can hold its name.
@@ -76,16 +77,6 @@ impl Purges {
             }
         }
         cluster.has_backup
-    }
-}
-
-/// The shards that have replaced a keyspace, as a backup names them.
-fn successors(declared: &Declarations, deleted: &Hidden) -> Vec<GroupId> {
-    match declared.iter().find(|serving| serving.lineage() == deleted.keyspace.lineage()) {
-        Some(serving) if serving.level.has_leader() => serving.shards(),
-        // One snapshot has all of its shards.
-        Some(serving) => vec![serving.id],
-        None => Vec::new(),
     }
 }
 

@@ -63,6 +63,7 @@ quorate_types::coverage_points! {
     FORWARDED_TO_REPLICA, "node: requests went to another replica because this node does not keep the data";
     SHARD_LEFT, "node: a replica deleted its data because other nodes keep it now";
     REFUSED_BY_FENCE, "fence: a leader refused a request";
+    WRITE_HELD, "fence: a leader refused a write to a key that a job was restoring";
     FENCE_AHEAD_OF_CATALOG, "fence: a replica had a fence before the catalog that it names";
     GROUP_QUIESCED, "worker: an idle group stopped its heartbeats";
     GROUP_WOKEN, "worker: a partner of a quiescent group changed or became silent";

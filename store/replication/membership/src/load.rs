@@ -158,13 +158,17 @@ impl Preview {
     /// The changes of all databases.
     #[must_use]
     pub fn total(&self) -> KeyChanges {
-        let mut total = KeyChanges::default();
-        for changes in self.databases.values() {
-            total.created += changes.created;
-            total.changed += changes.changed;
-            total.deleted += changes.deleted;
-        }
-        total
+        self.databases.values().copied().sum()
+    }
+}
+
+impl std::iter::Sum for KeyChanges {
+    fn sum<I: Iterator<Item = KeyChanges>>(all: I) -> KeyChanges {
+        all.fold(KeyChanges::default(), |sum, more| KeyChanges {
+            created: sum.created + more.created,
+            changed: sum.changed + more.changed,
+            deleted: sum.deleted + more.deleted,
+        })
     }
 }
 

@@ -37,12 +37,16 @@ pub enum Withheld {
 /// What a member stores, and how much more it can take.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Capacity {
+    /// The size of a copy of a shard that fits, with its buffers.
     pub free_bytes: u64,
+    /// By how much data can grow in memory, and on the disk.
+    pub memory_bytes: u64,
+    pub disk_bytes: u64,
     pub shard_bytes: BTreeMap<GroupId, u64>,
 }
 
 quorate_types::layout! {
-    struct Capacity { free_bytes, shard_bytes }
+    struct Capacity { free_bytes, memory_bytes, disk_bytes, shard_bytes }
 }
 
 /// One node's measurements, and the decisions that follow if it leads.
@@ -241,7 +245,7 @@ mod tests {
             let mut repair = Repair::new(Some(Duration::from_secs(600)));
             let capacity = |id: &NodeId| {
                 let shard_bytes = list.shards_placed_on(*id).map(|shard| (shard, 10)).collect();
-                (*id, Capacity { free_bytes, shard_bytes })
+                (*id, Capacity { free_bytes, shard_bytes, ..Capacity::default() })
             };
             let mut observe = |s: u64, leads| {
                 repair.observe(

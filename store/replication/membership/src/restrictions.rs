@@ -42,6 +42,9 @@ pub enum Stage {
     /// It serves no clients, and exports its last changes. It stays so if the other keyspace
     /// replaces it.
     Fenced { to: GroupId },
+    /// It serves clients, and a job writes the keys of this hidden keyspace into it. Nodes repeat
+    /// the writes that it refuses meanwhile.
+    Merging { from: GroupId },
 }
 
 layout! {
@@ -51,16 +54,18 @@ layout! {
         2 = Loading,
         3 = Copying { to },
         4 = Fenced { to },
+        5 = Merging { from },
     }
 }
 
 impl Stage {
-    /// The keyspace that it exports to.
+    /// The hidden keyspace of its job.
     #[must_use]
     pub fn destination(self) -> Option<GroupId> {
         match self {
             Stage::Open | Stage::Loading => None,
             Stage::Copying { to } | Stage::Fenced { to } => Some(to),
+            Stage::Merging { from } => Some(from),
         }
     }
 

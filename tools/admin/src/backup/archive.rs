@@ -15,11 +15,11 @@ use quorate_archive::{
 use quorate_backup::{DumpWriter, Export, TemporaryTables, ValueFile, check_temporary_space};
 use quorate_command::failure::Failure;
 use quorate_command::output::progress_line;
-use quorate_control::jobs::selects;
 use quorate_kv::Kv;
 use quorate_management::BackupInfo;
 use quorate_membership::{ClusterMetadata, Merge, Task, Tokens};
 use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, Declarations, Keyspace};
+use quorate_redis_data::transfer::selects;
 use quorate_redis_data::{HashSeed, UnixMs};
 use quorate_storage::{DiskEngine, TableOptions};
 use quorate_table::{Engine, TableError, Tables};

@@ -2,13 +2,11 @@
 
 use super::feeder::{Feeder, fatal};
 use super::jobs::Source;
-use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, TryStreamExt};
 use quorate_backup::{ValueFile, ValueFileError};
 use quorate_control::jobs::{Feed, Stop};
 use quorate_kv::{Copied, KeyValue};
 use quorate_node::declaration::DATABASES_MAX;
-use quorate_redis_data::Effect;
 use quorate_redis_data::transfer::{Counts, Values};
 use quorate_types::Revision;
 
@@ -39,25 +37,23 @@ pub(crate) async fn send_page(feeders: &[&Feeder<'_>], page: Values) -> Result<(
     Ok(())
 }
 
-/// Sends several pages at once, unless they have the same key.
+/// Sends several pages at once, unless one continues the one before.
 pub(crate) async fn send_pages(
     feeders: &[&Feeder<'_>],
     pages: impl Iterator<Item = Result<Values, ValueFileError>>,
 ) -> Result<(), Stop> {
-    let key_of = |effect: Option<&Effect>| -> Option<Bytes> { effect?.change.key().cloned() };
     let mut sending = FuturesUnordered::new();
-    let mut last_key = None;
+    let mut is_continued = false;
     for page in pages {
         let page = page.map_err(fatal)?;
         // Each part of a source can have the same functions.
         let has_functions =
             page.effects.last().is_some_and(|effect| effect.database >= DATABASES_MAX);
-        let continues_key = last_key.is_some() && key_of(page.effects.first()) == last_key;
-        let others_max = if has_functions || continues_key { 0 } else { CONCURRENT_PAGES - 1 };
+        let others_max = if has_functions || is_continued { 0 } else { CONCURRENT_PAGES - 1 };
         while sending.len() > others_max {
             sending.try_next().await?;
         }
-        last_key = key_of(page.effects.last());
+        is_continued = page.checks.is_empty() && !page.effects.is_empty();
         sending.push(send_page(feeders, page));
     }
     sending.try_collect().await
@@ -73,7 +69,9 @@ impl Source for Files<'_> {
     async fn send(&mut self, feeders: &[&Feeder<'_>]) -> Result<Counts, Stop> {
         feeders.iter().for_each(|feeder| feeder.expect(self.values.counts.total()));
         send_pages(feeders, self.values.values()).await?;
-        send_pages(feeders, self.checks.checks()).await?;
+        if !std::ptr::eq(self.values, self.checks) {
+            send_pages(feeders, self.checks.checks()).await?;
+        }
         Ok(self.values.counts.clone())
     }
 }

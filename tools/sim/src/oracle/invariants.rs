@@ -24,7 +24,7 @@ use std::time::Duration;
 const WHOLE_LOGS_EVERY: u64 = 64;
 
 pub(super) struct Invariants {
-    group: GroupId,
+    pub(super) group: GroupId,
     pub(super) elections: Elections,
     pub(super) logs: Logs,
     pub(super) disks: Disks,

@@ -139,6 +139,8 @@ impl Oracle {
             level: keyspace.level,
             max_staleness,
             is_on_disk,
+            is_cache: keyspace.eviction().is_some(),
+            shard: (keyspace.shard_map(), self.invariants.group.number()),
             is_loading: keyspace.restrictions.stage == Stage::Loading,
         }
     }

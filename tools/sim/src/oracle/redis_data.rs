@@ -11,9 +11,11 @@ use super::broken::{Broken, Check, broken};
 use super::declared::{Declared, Position};
 use super::queues::Queues;
 use super::streams::{self, Moved};
+use super::undos::check_restored;
 use crate::client::{RequestId, delivered};
 use crate::violation::Invariant;
 use quorate_consensus::raft::{self, Payload};
+use quorate_membership::MergeMode;
 use quorate_node::declaration::Level;
 use quorate_node::{EntrySequence, RedisEntry, RedisResponse};
 use quorate_redis_data::value::{End, GroupChange, StreamChange};
@@ -21,6 +23,7 @@ use quorate_redis_data::{
     Change, Command, Dataset, Effect, ShardRequest, ShardResponse, UnixMs, bucket,
 };
 use quorate_resp::Reply;
+use quorate_router::ShardMap;
 use quorate_types::{Bytes, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +60,9 @@ pub(super) struct Terms {
     pub(super) is_on_disk: bool,
     /// Whether a job fills it. A job writes a value again if its key has changed.
     pub(super) is_loading: bool,
+    pub(super) is_cache: bool,
+    /// The shards of the keyspace, and the number of this one.
+    pub(super) shard: (ShardMap, usize),
 }
 
 /// The data after a log entry.
@@ -298,6 +304,7 @@ impl RedisData {
                     around_split = vec![whole, Rc::clone(&before)];
                 }
 
+                let merge = self.dataset.running_merge().map(|running| running.merge.mode);
                 for effect in &effects {
                     self.check_range(entry.index, effect)?;
                     if self.declared.newest().is_loading {
@@ -306,6 +313,10 @@ impl RedisData {
                         self.note(entry.index, &effect.change)?;
                     }
                     self.dataset.apply(effect);
+                }
+                if merge == Some(MergeMode::Undo) && self.dataset.running_merge().is_none() {
+                    let Terms { shard: (shards, number), is_cache, .. } = *self.declared.newest();
+                    check_restored(&self.dataset, |key| shards.of(key) == number, is_cache)?;
                 }
                 applied = effects;
             }
@@ -411,6 +422,9 @@ impl RedisData {
 
     /// Checks the final state, after all clients have stopped.
     pub(super) fn check_end(&self) -> Check {
+        if self.dataset.running_merge().is_some() {
+            return broken(Invariant::Liveness, "At the end, a job still holds keys.".to_owned());
+        }
         if self.dataset.has_prepared() {
             let description = "At the end, a cross-shard transaction is still open.".to_owned();
             return broken(Invariant::Liveness, description);

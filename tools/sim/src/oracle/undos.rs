@@ -1,16 +1,19 @@
-//! **Undos of etcd keys:** an undo changes no lock, and nothing after its end. Then the keys are
-//! those of its backup.
+//! **Undos:** an undo changes no lock, and nothing after its end. Then the keys are those of its
+//! backup.
 //!
-//! Source: ADR 51.
+//! Source: ADR 51 and ADR 80.
 
 use super::broken::{Check, broken};
 use crate::violation::Invariant;
 use quorate_kv::{Event, KeyRange, KeyValue, RangeRequest, View};
 use quorate_membership::{JobId, MergeMode};
+use quorate_node::declaration::DATABASES_MAX;
+use quorate_redis_data::{Command, Dataset, UnixMs};
+use quorate_resp::Reply;
 use quorate_types::{Bytes, LeaseId, Revision};
 use std::collections::BTreeMap;
 
-/// Only undos write the keys with this prefix.
+/// The keys with this prefix are in the backups of undos. No history has them.
 pub const RESTORED: &str = "restored/";
 /// The keys of clients that an undo selects, too. All of them have leases.
 pub const LEASED: [&str; 2] = ["lease/", "lock/"];
@@ -71,4 +74,44 @@ pub(super) fn check_entry(job: JobId, before: &View, events: &[Event], after: &V
         );
     }
     Ok(())
+}
+
+fn command(line: &str) -> Command {
+    let arguments = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
+    Command::parse(arguments, 0).expect("it is valid")
+}
+
+/// The Redis data that each job gets.
+#[must_use]
+pub fn redis_backup() -> Dataset {
+    let mut dataset = Dataset::new(DATABASES_MAX);
+    let strings = (0..4).map(|number| format!("SET {RESTORED}{number} old"));
+    for line in strings.chain([format!("RPUSH {RESTORED}list a b")]) {
+        dataset.evaluate(UnixMs(0), 0, &command(&line));
+    }
+    dataset
+}
+
+fn restored_values(dataset: &Dataset) -> BTreeMap<String, [Reply; 2]> {
+    let keys = dataset.keys(0, UnixMs(0)).map(String::from_utf8_lossy);
+    let with_value = |key: String| {
+        let lines = [format!("GET {key}"), format!("LRANGE {key} 0 -1")];
+        (key, lines.map(|line| dataset.read(UnixMs(0), 0, &command(&line))))
+    };
+    keys.filter(|key| key.starts_with(RESTORED)).map(String::from).map(with_value).collect()
+}
+
+/// Checks a shard with Redis data whose undo has just ended. A cache may lack keys.
+pub(super) fn check_restored(
+    shard: &Dataset,
+    owns: impl Fn(&[u8]) -> bool,
+    is_cache: bool,
+) -> Check {
+    let found = restored_values(shard);
+    let mut expected = restored_values(&redis_backup());
+    expected.retain(|key, _| owns(key.as_bytes()) && (!is_cache || found.contains_key(key)));
+    if found == expected {
+        return Ok(());
+    }
+    broken(Invariant::Jobs, format!("An undo ends with {found:?} instead of {expected:?}."))
 }

@@ -3,21 +3,26 @@
 //! **Problem:** a shard must be able to commit a transaction that it has prepared, whatever fails.
 //! **Idea:** each prepared transaction is a record in a database that clients cannot select. So is
 //! each decision that other shards have not carried out yet. Both are replicated, stored, compared
-//! and undone like all data. **Invariant:** the locked keys are those of the prepared transactions.
+//! and undone like all data, and so are the record and the locks of a merge. **Invariant:** the
+//! locked keys are those of these records.
 //!
 //! ```text
 //! key                   =  1 prepared transaction, 2 decision | coordinating shard | term | number
 //! prepared transaction  =  `Locks` | effects | messages
 //! decision              =  count, shard*
+//! key 3                 =  `MergeRecord`
+//! key 4                 =  count, key*
 //! ```
 
 use crate::databases::database::Database;
 use crate::databases::effect::Change;
+use crate::databases::merge_record::MergeRecord;
 use crate::value::Value;
 use bytes::Bytes;
 use quorate_types::codec::{Codec, Reader, decode_whole};
 use quorate_types::{Term, bug, layout};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Decoding cannot fail, because the leader of this shard has encoded these records.
 pub(crate) const VALID: &str = "prepared transactions and decisions can be decoded";
@@ -38,6 +43,9 @@ pub struct TransactionId {
 pub(crate) enum Record {
     Prepared(TransactionId),
     Decision(TransactionId),
+    Merge,
+    /// The keys that a merge is about to change.
+    MergeLocks,
 }
 
 /// What a prepared transaction locks.
@@ -55,6 +63,8 @@ layout! {
     enum Record: "record of a transaction" {
         1 = Prepared(id),
         2 = Decision(id),
+        3 = Merge,
+        4 = MergeLocks,
     }
 }
 
@@ -84,6 +94,9 @@ pub(crate) struct PreparedTransactions {
     of_all: Option<TransactionId>,
     /// Whether a script has accessed a locked key.
     has_met_lock: bool,
+    merge: Option<Box<MergeRecord>>,
+    /// In order. Unlike the keys of a transaction, these can expire, because they can be many.
+    merge_locks: Option<Arc<[Bytes]>>,
 }
 
 impl PreparedTransactions {
@@ -120,6 +133,12 @@ impl PreparedTransactions {
             Record::Decision(id) => {
                 return drop(self.decisions.insert(id, value.read().expect(VALID)));
             }
+            Record::Merge => return self.merge = Some(Box::new(value.read().expect(VALID))),
+            Record::MergeLocks => {
+                let mut keys: Vec<Bytes> = value.read().expect(VALID);
+                keys.sort_unstable();
+                return self.merge_locks = Some(keys.into());
+            }
             Record::Prepared(id) => id,
         };
         let Locks { mut has_all, keys } = value.read().expect(VALID);
@@ -142,6 +161,8 @@ impl PreparedTransactions {
     fn remove(&mut self, key: &Bytes) {
         let id = match decode_whole(key.clone()).expect(VALID) {
             Record::Decision(id) => return drop(self.decisions.remove(&id)),
+            Record::Merge => return self.merge = None,
+            Record::MergeLocks => return self.merge_locks = None,
             Record::Prepared(id) => id,
         };
         self.of_all.take_if(|other| *other == id);
@@ -156,7 +177,26 @@ impl PreparedTransactions {
 
     /// Whether no key is locked.
     pub(crate) fn lock_nothing(&self) -> bool {
-        self.locks.is_empty() && !self.lock_all()
+        self.locks.is_empty() && !self.lock_all() && !self.has_merge_locks()
+    }
+
+    pub(crate) fn merge(&self) -> Option<&MergeRecord> {
+        self.merge.as_deref()
+    }
+
+    /// The key of which a merge has written a part.
+    pub(crate) fn unfinished(&self) -> Option<&[u8]> {
+        Some(&self.merge()?.unfinished.as_ref()?.key)
+    }
+
+    pub(crate) fn has_merge_locks(&self) -> bool {
+        self.merge_locks.is_some() || self.unfinished().is_some()
+    }
+
+    /// Whether readers and writers of this key wait for a merge.
+    pub(crate) fn is_locked_by_merge(&self, key: &Bytes) -> bool {
+        self.unfinished() == Some(key)
+            || self.merge_locks.as_ref().is_some_and(|keys| keys.binary_search(key).is_ok())
     }
 
     /// Whether all keys are locked, even those that do not exist.
@@ -169,9 +209,9 @@ impl PreparedTransactions {
         self.lock_all() || self.locks.keys().any(|key| crate::bucket(key) >= at)
     }
 
-    /// Whether any prepared transaction writes a key.
+    /// Whether any locked key is about to be written.
     pub(crate) fn write_any(&self) -> bool {
-        self.lock_all() || self.locks.values().any(|lock| lock.is_written)
+        self.lock_all() || self.has_merge_locks() || self.locks.values().any(|lock| lock.is_written)
     }
 
     /// How prepared transactions use this key.

@@ -9,8 +9,8 @@
 //! - Undo: `undo_log` records what effects replace, and `undo` restores it.
 //! - Time: `deadlines` orders keys by expiry. See also `taken_expiries` and `wall_clock`.
 //! - Storage: `rows` and `pages`.
-//! - Coordination: `locks` for transactions across shards, and `claims` for missing values that
-//!   clients are computing.
+//! - Coordination: `locks` for transactions across shards, `merge_record` for a job that restores
+//!   keys, and `claims` for missing values that clients are computing.
 
 pub(crate) mod apply;
 pub(crate) mod change;
@@ -22,6 +22,7 @@ pub(crate) mod effect;
 pub(crate) mod entry;
 pub(crate) mod keys;
 pub(crate) mod locks;
+pub(crate) mod merge_record;
 pub(crate) mod pages;
 pub(crate) mod rows;
 pub(crate) mod slot;

@@ -132,9 +132,10 @@ impl ReplicatedState {
         (0..).zip(self.all()).filter(|(_, database)| database.next_deadline_ms().is_some())
     }
 
-    /// Whether no prepared transaction has locked the key.
+    /// Whether no prepared transaction has locked the key, and no merge has written a part of it.
     pub(crate) fn is_free(&self, key: &[u8]) -> bool {
-        self.prepared_transactions.lock(key).is_none()
+        let locks = &self.prepared_transactions;
+        locks.lock(key).is_none() && locks.unfinished() != Some(key)
     }
 
     /// The expiry, the database and the name of the next key that expires and is not locked.

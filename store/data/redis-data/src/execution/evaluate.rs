@@ -368,10 +368,7 @@ impl Dataset {
             // A leaderboard is evicted together with its scores.
             let mut keys = leaderboard::scores_of(&edit.view(), &key);
             keys.push(key);
-            if keys
-                .iter()
-                .any(|key| edit.dataset.state().prepared_transactions().lock(key).is_some())
-            {
+            if !keys.iter().all(|key| edit.dataset.state().is_free(key)) {
                 break;
             }
             for key in keys {

@@ -7,7 +7,7 @@ use crate::argument::is;
 use crate::command::Command;
 use crate::databases::effect::{Change, Effect, Expiry};
 use crate::dataset::Dataset;
-use crate::pubsub::Kind;
+use crate::pubsub::{Kind, Notifications};
 use crate::value::{End, StreamChange};
 use bytes::Bytes;
 
@@ -15,6 +15,7 @@ use bytes::Bytes;
 type Event = (u8, &'static str);
 
 const DELETED: Event = (b'g', "del");
+const RESTORED: Event = (b'g', "restore");
 
 /// The event of a change to one key.
 fn event(command: Option<&Command>, change: &Change) -> Option<Event> {
@@ -137,19 +138,31 @@ fn may_empty(change: &Change) -> bool {
     )
 }
 
+/// The events that subscribers want, if there are any.
+#[inline]
+fn wanted_events(dataset: &Dataset) -> Option<Notifications> {
+    let interest = dataset.interest()?;
+    let wanted = dataset.declared_notifications().unwrap_or_else(|| interest.notifications());
+    (wanted.has(b'K') || wanted.has(b'E')).then_some(wanted)
+}
+
+/// Publishes that a job has restored a key, or has deleted it.
+pub(crate) fn notify_restored(dataset: &mut Dataset, database: u16, key: &Bytes, exists: bool) {
+    if let Some(wanted) = wanted_events(dataset) {
+        let event = if exists { RESTORED } else { DELETED };
+        publish_events(dataset, wanted, vec![(event, database, key.clone())]);
+    }
+}
+
 /// Publishes notifications about effects that were just applied.
 pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: &[Effect]) {
-    let Some(interest) = dataset.interest() else { return };
-    let wanted = dataset.declared_notifications().unwrap_or_else(|| interest.notifications());
-    if !(wanted.has(b'K') || wanted.has(b'E')) {
-        return;
-    }
+    let Some(wanted) = wanted_events(dataset) else { return };
 
     let mut events: Vec<(Event, u16, Bytes)> = Vec::new();
     // `RESTORE` has one event, however many effects build its value.
     let restored = command.filter(|command| command.spec.name == "restore");
     let effects = if let Some(Command { database, arguments, .. }) = restored {
-        events.push(((b'g', "restore"), *database, arguments[1].clone()));
+        events.push((RESTORED, *database, arguments[1].clone()));
         &[][..]
     } else {
         effects
@@ -189,6 +202,10 @@ pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: 
         }
     }
 
+    publish_events(dataset, wanted, events);
+}
+
+fn publish_events(dataset: &mut Dataset, wanted: Notifications, events: Vec<(Event, u16, Bytes)>) {
     for ((_, name), database, key) in
         events.into_iter().filter(|((class, _), ..)| wanted.has(*class))
     {

@@ -320,7 +320,10 @@ impl Waiting {
                     let is_full = copies && dataset.check_replies(copies_bytes).is_err()
                         || dataset.steps() - steps > UNMEASURED_STEPS
                             && dataset.budget().is_node_full();
-                    if is_full && queue_key.2 == Group::Cache {
+                    // A refusal must not hit the request that has pushed the element.
+                    let is_held = dataset.running_merge().is_some()
+                        && command.keys().any(|key| dataset.is_held(command.database, Some(key)));
+                    if is_held || is_full && queue_key.2 == Group::Cache {
                         let outcome = Outcome::WouldBlock { timeout_ms: command.timeout_ms() };
                         self.leave(client);
                         served.push(Served {

@@ -92,11 +92,14 @@ impl Dataset {
         keys.any(|key| self.is_locked(command.database, key, writes, now))
     }
 
-    /// Whether a prepared transaction blocks this access to the key. Writers wait for any lock,
-    /// readers for a write lock. A read that sees a key as expired must come after all reads that
-    /// saw it alive. So once a locked key has expired, readers wait, too.
+    /// Whether a prepared transaction or a merge blocks this access to the key. Writers wait for
+    /// any lock, readers for a write lock. A read that sees a key as expired must come after all
+    /// reads that saw it alive. So once a locked key has expired, readers wait, too.
     #[must_use]
     pub fn is_locked(&self, database: u16, key: &Bytes, writes: bool, now: UnixMs) -> bool {
+        if self.state().prepared_transactions().is_locked_by_merge(key) {
+            return true;
+        }
         let lock = self.state().prepared_transactions().lock(key);
         bug!(LOCKED_KEY_EXPIRES, return lock.is_some_and(|lock| lock.is_written || writes));
         lock.is_some_and(|lock| {
@@ -170,13 +173,14 @@ impl Dataset {
     /// decisions in the same way.
     pub(crate) fn committed_effects(&self, decided: &mut BTreeSet<TransactionId>) -> Vec<Effect> {
         decided.extend(self.state().prepared_transactions().decisions().keys());
-        let mut effects = Vec::new();
-        for id in self.prepared_transactions().filter(|id| decided.contains(id)) {
-            let mut prepare = self.prepared_record(id).expect("the index follows the records");
-            let _: Locks = prepare.read().expect(VALID);
-            effects.extend(decode_effects(&mut prepare).expect(VALID));
-        }
-        effects
+        let committed = self.prepared_transactions().filter(|id| decided.contains(id));
+        committed.flat_map(|id| self.effects_of_prepared(id)).collect()
+    }
+
+    pub(super) fn effects_of_prepared(&self, id: TransactionId) -> Vec<Effect> {
+        let mut prepare = self.prepared_record(id).expect("the index follows the records");
+        let _: Locks = prepare.read().expect(VALID);
+        decode_effects(&mut prepare).expect(VALID)
     }
 
     /// As [`Dataset::finish_all`], but returns the effects of the committed transactions instead of
@@ -205,8 +209,9 @@ impl Dataset {
         prepare.read::<Locks>().and_then(|_| decode_effects(&mut prepare)).ok()
     }
 
-    /// Whether a prepared transaction locks any key.
+    /// Whether a prepared transaction or a merge locks any key.
     #[must_use]
+    #[inline]
     pub fn has_locks(&self) -> bool {
         !self.state().prepared_transactions().lock_nothing()
     }
@@ -228,7 +233,7 @@ impl Dataset {
         self.script_database() + 1
     }
 
-    fn put_record(&mut self, record: Record, value: Vec<u8>) -> Effect {
+    pub(super) fn put_record(&mut self, record: Record, value: Vec<u8>) -> Effect {
         let change = Change::PutString {
             key: record.key(),
             value: value.into(),
@@ -241,7 +246,7 @@ impl Dataset {
         effect
     }
 
-    fn remove_record(&mut self, record: Record) -> Effect {
+    pub(super) fn remove_record(&mut self, record: Record) -> Effect {
         let effect = Effect {
             database: self.transaction_database(),
             change: Change::Delete { key: record.key() },

@@ -397,7 +397,7 @@ impl ShardRequest {
             }
             ShardRequest::Requeue { .. } | ShardRequest::Prepare { .. } => false,
             ShardRequest::Session { request, .. } => request.can_repeat(),
-            ShardRequest::Transfer(request) => request.is_read(),
+            ShardRequest::Transfer(request) => request.can_repeat(),
             ShardRequest::Watch(_)
             | ShardRequest::Lock { .. }
             | ShardRequest::Unlock { .. }

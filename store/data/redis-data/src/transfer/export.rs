@@ -72,6 +72,8 @@ pub(crate) struct Export {
     pub to: GroupId,
     pub target: Target,
     pub token: u64,
+    /// The databases before this one are left out.
+    pub first_database: u16,
     pub progress: Progress,
     /// What was read, but is in no page yet. A large value has many pages.
     pub effects: VecDeque<Effect>,
@@ -98,6 +100,7 @@ impl Export {
             to: read.to,
             target: read.target,
             token,
+            first_database: read.first_database,
             progress: Progress::Ended,
             effects: VecDeque::new(),
             checks: Vec::new(),

@@ -13,12 +13,16 @@
 //! Source: ADR 50.
 
 pub(crate) mod export;
+mod merge;
 mod target;
 
+pub use crate::databases::merge_record::{MergeRecord, Unfinished, selects};
+pub use merge::{MergeRequest, MergeStep, Piece};
 pub use target::{Obstacle, Target};
 
 use crate::databases::effect::Effect;
 use bytes::Bytes;
+use quorate_membership::Merge;
 use quorate_types::{GroupId, layout};
 
 /// A request of a job to one shard.
@@ -35,10 +39,13 @@ pub enum TransferRequest {
     Read(Read),
     /// Adds values to a hidden keyspace, and compares: `Loaded`, `Different` or `Refused`.
     Load(Values),
-    /// Reads the checks of some keys, with absolute times: `Summarized`.
-    Summarize(Cursor),
+    /// Reads the checks of some of the keys that `merge` selects, with absolute times:
+    /// `Summarized`.
+    Summarize { merge: Merge, has_digests: bool, from: Cursor },
     /// Looks these keys up: `Matched`.
     Match(Vec<Check>),
+    /// Changes a keyspace that serves clients: `Merged`, `Refused`, `Lost` or `NotYet`.
+    Merge(MergeRequest),
 }
 
 /// The response to a [`TransferRequest`].
@@ -53,21 +60,29 @@ pub enum TransferResponse {
     Page(Box<Page>),
     Summarized {
         checks: Vec<Check>,
+        /// The memory of these keys.
+        memory_bytes: u64,
         /// `None` at the end.
         next: Option<Cursor>,
     },
-    /// The keys that exist, each with its database, and whether it passes its check.
-    Matched(Vec<((u16, Bytes), bool)>),
+    Matched {
+        /// The keys that exist, each with its database, and whether it passes its check.
+        keys: Vec<((u16, Bytes), bool)>,
+        /// The memory of those that pass.
+        memory_bytes: u64,
+    },
     /// All effects were applied, and all checks have passed.
     Loaded,
     /// The destination has another value under this key than the source.
     Different(Bytes),
     /// The destination cannot take the values, for this reason.
     Refused(String),
+    /// The record of the shard after a step of a merge.
+    Merged(Box<MergeRecord>),
     /// The export has ended, because the shard has another leader, was flushed, or has too many
-    /// changes.
+    /// changes. Or another runner has taken the merge over.
     Lost,
-    /// Nothing was done: the catalog of this node does not allow the request. It may be too old.
+    /// Send it again: the catalog of this node may be too old, or a transaction locks a key.
     NotYet,
 }
 
@@ -77,6 +92,8 @@ pub struct Read {
     /// The hidden keyspace that gets the values.
     pub to: GroupId,
     pub target: Target,
+    /// The databases before this one are left out.
+    pub first_database: u16,
     pub pass: Pass,
     /// Counts from 0 over all passes. The last page can be requested again.
     pub page: u64,
@@ -89,6 +106,8 @@ pub struct Read {
 pub enum Pass {
     /// The values of all keys.
     Copy,
+    /// The same, each with its check. That can be in a later page, if pages between have none.
+    CopyChecked,
     /// A check for each key, after its changes.
     Compare,
     /// The keys that had changed when the pass began.
@@ -119,6 +138,8 @@ pub struct Values {
     /// Whether times are milliseconds since 1970, by the wall clock. Otherwise, they count from
     /// now.
     pub is_absolute: bool,
+    /// Orders the pages of a command, which sends several at once.
+    pub position: u64,
 }
 
 /// What the source has under a key.
@@ -171,8 +192,9 @@ layout! {
         3 = Inspect { target, from },
         4 = Read(read),
         5 = Load(values),
-        6 = Summarize(from),
+        6 = Summarize { merge, has_digests, from },
         7 = Match(checks),
+        8 = Merge(request),
     }
     enum TransferResponse: "response to a job" {
         1 = Counts(counts),
@@ -183,18 +205,20 @@ layout! {
         6 = Refused(reason),
         7 = Lost,
         8 = NotYet,
-        9 = Summarized { checks, next },
-        10 = Matched(keys),
+        9 = Summarized { checks, memory_bytes, next },
+        10 = Matched { keys, memory_bytes },
+        11 = Merged(record),
     }
     enum Pass: "pass" {
         1 = Copy,
         2 = Compare,
         3 = Follow,
         4 = Final,
+        5 = CopyChecked,
     }
-    struct Read { to, target, pass, page, token }
+    struct Read { to, target, first_database, pass, page, token }
     struct Page { token, values, incompatible_keys, keys, counts }
-    struct Values { effects, checks, is_absolute }
+    struct Values { effects, checks, is_absolute, position }
     struct Check { database, key, summary }
     struct Summary { len, digest, left_ms }
     struct IncompatibleKey { database, key, obstacle }
@@ -240,6 +264,12 @@ impl TransferRequest {
     /// Whether it changes no key.
     #[must_use]
     pub fn is_read(&self) -> bool {
+        !matches!(self, TransferRequest::Load(_) | TransferRequest::Merge(_))
+    }
+
+    /// Whether a second execution changes nothing.
+    #[must_use]
+    pub fn can_repeat(&self) -> bool {
         !matches!(self, TransferRequest::Load(_))
     }
 
@@ -247,6 +277,7 @@ impl TransferRequest {
         match self {
             TransferRequest::Load(values) => values.len_bytes(),
             TransferRequest::Match(checks) => checks_len_bytes(checks),
+            TransferRequest::Merge(request) => request.len_bytes(),
             _ => 0,
         }
     }
@@ -264,7 +295,7 @@ impl TransferResponse {
             TransferResponse::Inspected { obstacles, .. } => of_incompatible_keys(obstacles),
             TransferResponse::Different(key) => key.len(),
             TransferResponse::Summarized { checks, .. } => checks_len_bytes(checks),
-            TransferResponse::Matched(keys) => {
+            TransferResponse::Matched { keys, .. } => {
                 keys.iter().map(|((_, key), _)| ITEM_LEN_BYTES + key.len()).sum()
             }
             _ => 0,

@@ -37,7 +37,7 @@ impl Work {
     fn can_repeat(&self) -> bool {
         match self {
             Work::Survey | Work::View { .. } => true,
-            Work::Transfer { request, .. } => request.is_read(),
+            Work::Transfer { request, .. } => request.can_repeat(),
             Work::Write { command, .. } => matches!(**command, quorate_kv::Command::Merge { .. }),
         }
     }
@@ -107,7 +107,7 @@ impl Calls {
     /// [`Stop::Again`] if the outcome of a write is unknown, or a call has taken too long.
     pub fn poll(&mut self, now: Time, out: &mut Vec<Effect>) -> Result<(), Stop> {
         if self.is_in_doubt {
-            return Err(Stop::Again("a write to the hidden keyspace has timed out".to_owned()));
+            return Err(Stop::Again("a write has timed out".to_owned()));
         }
         for (id, call) in &mut self.open {
             if now.since(call.begun_at) >= PATIENCE {

@@ -6,6 +6,8 @@
 
 use super::delivery::Delivery;
 use super::fences::load_quorum;
+use super::load::is_staged;
+use super::restore::rows_of;
 use super::runner::{change_of, undoing};
 use super::stop::Stop;
 use crate::interface::{Cluster, Work};
@@ -130,6 +132,12 @@ pub fn plan_feed(cluster: &Cluster<'_>, id: JobId, request: FeedRequest) -> Resu
         data => {
             cluster.check_keyspace_growth(hidden)?;
             let wanted = Keyspace::decode(&load.declaration)?;
+            let data = match data {
+                Feed::Values(page) if wanted.data == Data::Redis && is_staged(cluster, hidden)? => {
+                    return stage(hidden, page).map(FeedPlan::Deliver);
+                }
+                data => data,
+            };
             delivery(hidden, &wanted, load_quorum(cluster, load, &wanted), data)
                 .map(FeedPlan::Deliver)
         }
@@ -138,6 +146,16 @@ pub fn plan_feed(cluster: &Cluster<'_>, id: JobId, request: FeedRequest) -> Resu
 
 fn invalid() -> Stop {
     Stop::Fail("the data is invalid: use the command of the same release".to_owned())
+}
+
+/// Stores a page of Redis data as it is.
+fn stage(hidden: GroupId, page: Values) -> Result<Delivery, Stop> {
+    let has_keys = page.effects.iter().all(|effect| effect.change.key().is_some());
+    if !has_keys || !page.is_absolute || page.checks.iter().any(|check| check.summary.is_none()) {
+        return Err(invalid());
+    }
+    let command = Box::new(Command::Copy(rows_of(page)));
+    Ok(Delivery::new(vec![Work::Write { keyspace: hidden, command }], Vec::new()))
 }
 
 fn delivery(

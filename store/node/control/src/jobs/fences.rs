@@ -19,6 +19,11 @@ pub(super) fn load_quorum(cluster: &Cluster<'_>, load: &Load, wanted: &Keyspace)
     if load.into.is_some() || cluster.absent().next().is_none() {
         return ALL;
     }
+    majority(cluster, wanted)
+}
+
+/// A majority of the replicas of each shard.
+pub(super) fn majority(cluster: &Cluster<'_>, wanted: &Keyspace) -> Quorum {
     let members = u8::try_from(cluster.metadata.present.len()).unwrap_or(u8::MAX);
     let majority = Some(wanted.replicas.unwrap_or(members).min(members) / 2 + 1);
     Quorum { reads: majority, writes: majority }

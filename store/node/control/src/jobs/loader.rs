@@ -4,20 +4,22 @@
 //! checked its last page. So the changes of a key arrive in order, and little is in memory.
 
 use super::fences::{ALL, ONE};
-use super::replaced::Replaced;
 use super::runner::Context;
 use super::stop::Stop;
-use quorate_node::declaration::Keyspace;
+use quorate_node::declaration::{DATABASES_MAX, Keyspace};
+use quorate_redis_data::key_digest;
 use quorate_redis_data::transfer::{
     Counts, IncompatibleKey, Page, Pass, Read, Target, TransferRequest, TransferResponse,
 };
 use quorate_router::ShardMap;
 use quorate_types::{GroupId, bug};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many source shards are read at once during a scan, and while changes are followed.
 const SCANS_MAX: usize = 4;
 const FOLLOWED_MAX: usize = 64;
+/// The database with the scripts. That of the functions is before it.
+const SCRIPTS: u16 = DATABASES_MAX + 1;
 /// How many bytes of a key a message shows.
 const KEY_SHOWN_BYTES: usize = 100;
 
@@ -28,9 +30,19 @@ pub(super) struct Loader {
     target: Target,
     leaves_keys: bool,
     pass: Pass,
-    /// The keys that are not copied, because the destination has loaded ones in their place.
-    replaced: Option<Replaced>,
+    kept: Kept,
     shards: BTreeMap<usize, Source>,
+}
+
+/// What is copied from the source. The destination has loaded keys in the place of the rest.
+#[derive(Default)]
+pub(super) enum Kept {
+    #[default]
+    All,
+    /// All but the keys with these hashes.
+    AllBut(BTreeSet<u128>),
+    /// Clients remember that they have loaded them.
+    Scripts,
 }
 
 /// One shard of the source.
@@ -76,13 +88,14 @@ impl Loader {
         to: GroupId,
         wanted: &Keyspace,
         leaves_keys: bool,
-        replaced: Option<Replaced>,
+        kept: Kept,
     ) -> Loader {
         assert_eq!(source.splitting, None, "the shards of a source stay the same");
-        let is_read = !replaced.as_ref().is_some_and(Replaced::has_all);
+        // A keyspace without a leader stores no scripts.
+        let is_read = source.level.has_leader() || !matches!(kept, Kept::Scripts);
         Loader {
             from: source.id,
-            replaced,
+            kept,
             to,
             destination: wanted.shard_map(),
             target: wanted.target(),
@@ -153,6 +166,7 @@ impl Loader {
         let limit =
             if matches!(self.pass, Pass::Copy | Pass::Compare) { SCANS_MAX } else { FOLLOWED_MAX };
         let busy = self.shards.values().filter(|shard| shard.open_calls > 0).count();
+        let first_database = if matches!(self.kept, Kept::Scripts) { SCRIPTS } else { 0 };
         let idle = self
             .shards
             .iter_mut()
@@ -163,6 +177,7 @@ impl Loader {
             let read = Read {
                 to: self.to,
                 target: self.target,
+                first_database,
                 pass: self.pass,
                 page: shard.page,
                 token: shard.token,
@@ -184,11 +199,11 @@ impl Loader {
         page: Page,
     ) -> Result<(), Stop> {
         let Page { token, mut values, mut incompatible_keys, keys, counts } = page;
-        if let Some(replaced) = &self.replaced {
-            values.retain(|database, key| !replaced.contains(database, key));
-            incompatible_keys.retain(|incompatible| {
-                !replaced.contains(incompatible.database, &incompatible.key)
-            });
+        if let Kept::AllBut(replaced) = &self.kept {
+            let is_kept =
+                |database: u16, key: &[u8]| !replaced.contains(&key_digest(key, database.into()));
+            values.retain(is_kept);
+            incompatible_keys.retain(|other| is_kept(other.database, &other.key));
         }
 
         // What all shards have counts only once.
@@ -205,7 +220,7 @@ impl Loader {
         let progress = &mut context.attempt.progress;
         progress.skipped += incompatible_keys.len() as u64;
         match self.pass {
-            Pass::Copy => progress.loaded += keys,
+            Pass::Copy | Pass::CopyChecked => progress.loaded += keys,
             Pass::Compare => progress.compared += keys,
             Pass::Follow | Pass::Final => {}
         }

@@ -20,13 +20,16 @@
 //! | `fences`, `loader`, `keys` | fence a keyspace, and fill one with Redis data or etcd keys |
 //! | `holders` | checks that a new keyspace hides no keys |
 //! | `feed`, `delivery` | take the data of a command, on any node |
-//! | `overlap`, `replaced`, `merge` | combine loaded Redis data or etcd keys with the present ones |
+//! | `restore`, `merge` | write loaded Redis data or etcd keys into a keyspace that serves clients |
+//! | `overlap` | compares loaded Redis data with the keyspace that it replaces |
+//! | `fit` | checks the room, the quota and the backup before a job changes anything |
 
 mod calls;
 mod create;
 mod delivery;
 mod feed;
 mod fences;
+mod fit;
 mod holders;
 mod keys;
 mod load;
@@ -36,16 +39,17 @@ mod orders;
 mod overlap;
 mod recover;
 mod replace;
-mod replaced;
+mod restore;
 mod runner;
 mod stop;
 mod transfer;
 
 pub use delivery::Delivery;
 pub use feed::{Feed, FeedPlan, FeedRequest, plan_feed};
+pub(crate) use fit::is_backed_up;
 pub use orders::{JobRefusal, Started, cancel, start};
 pub use recover::describe_obstacle;
-pub use replaced::selects;
+pub use restore::RestoreLimits;
 pub use stop::Stop;
 pub use transfer::DELETED_KEPT_S;
 
@@ -67,6 +71,7 @@ pub(crate) struct Jobs {
     last_call: CallId,
     rng: Rng,
     index_gap: u64,
+    restore_limits: RestoreLimits,
 }
 
 struct Running {
@@ -78,8 +83,9 @@ struct Running {
 }
 
 impl Jobs {
-    pub fn new(seed: u64, index_gap: u64) -> Jobs {
-        Jobs { running: BTreeMap::new(), last_call: CallId(0), rng: Rng::new(seed), index_gap }
+    pub fn new(seed: u64, index_gap: u64, restore_limits: RestoreLimits) -> Jobs {
+        let rng = Rng::new(seed);
+        Jobs { running: BTreeMap::new(), last_call: CallId(0), rng, index_gap, restore_limits }
     }
 
     pub fn next_call(&mut self) -> CallId {
@@ -132,7 +138,7 @@ impl Jobs {
         let runner: Box<dyn Runner> = match &job.task {
             Task::Create { .. } => Box::new(create::Create::default()),
             Task::Copy { .. } | Task::Convert { .. } => Box::new(transfer::Transfer::default()),
-            Task::Load(_) => Box::new(load::LoadRunner::default()),
+            Task::Load(_) => Box::new(load::LoadRunner::new(self.restore_limits)),
             Task::Replace { .. } => Box::new(replace::Replace::default()),
             Task::Recover { .. } => Box::new(recover::Recover::new(now, self.index_gap)),
         };

@@ -1,6 +1,6 @@
 //! Starts and cancels jobs. Any node can plan that, because the result is a compare-and-set.
 
-use super::load::receiving;
+use super::load::{may_switch, receiving};
 use super::runner::change_of;
 use super::transfer::check_members;
 use crate::coverage_points;
@@ -190,7 +190,8 @@ fn keyspaces_of_load(cluster: &Cluster<'_>, load: &Load) -> Result<Vec<String>, 
             return Err(JobRefusal::NotReady(format!("keyspace {:?} is read-only", wanted.name)));
         }
     }
-    receiving(metadata.catalog.version + 1, load, wanted).plan(metadata)?;
+    let is_staged = load.into.as_ref().is_some_and(|(_, merge)| !may_switch(merge, &wanted));
+    receiving(metadata.catalog.version + 1, load, wanted, is_staged).plan(metadata)?;
     Ok(names)
 }
 

@@ -1,56 +1,63 @@
-//! Compares the present Redis keys with the loaded ones, to say what a merge will change.
+//! Compares the present Redis keys with those in a hidden keyspace, to say what a switch to that one
+//! will change.
 //!
 //! Clients keep writing, so the numbers are exact only for the keys that they leave alone.
 
 use super::fences::{ALL, ONE};
-use super::replaced::{Replaced, selects};
+use super::loader::Kept;
 use super::runner::Context;
-use quorate_membership::{KeyChanges, Merge, MergeMode};
+use quorate_membership::{Merge, MergeMode, Preview};
 use quorate_node::declaration::{DATABASES_MAX, Keyspace};
+use quorate_redis_data::key_digest;
 use quorate_redis_data::transfer::{Check, Cursor, TransferRequest, TransferResponse, Values};
 use quorate_router::ShardMap;
-use quorate_types::GroupId;
+use quorate_types::{Bytes, GroupId};
+use std::collections::BTreeSet;
 
 pub(super) struct Overlap {
-    from: GroupId,
-    destination: ShardMap,
-    /// The shards that are not read to their end, by number.
+    present: (GroupId, ShardMap),
+    loaded: (GroupId, ShardMap),
+    merge: Merge,
+    /// The present shards that are not read to their end, by number.
     left: Vec<(usize, Cursor)>,
-    /// The selected keys that are present, those of them that were loaded, and those of these with
-    /// the same value.
-    present: u64,
-    common: u64,
-    equal: u64,
-    pub replaced: Replaced,
+    /// Whether the page is from the hidden keyspace. Its first one has samples of created keys.
+    is_sampling: bool,
+    /// The keys of the page that the other keyspace has not confirmed.
+    unmatched: BTreeSet<(u16, Bytes)>,
+    /// The loaded keys that were not found among the present ones, by database.
+    created: Vec<u64>,
+    /// For an import: the hashes of the keys that both sides have. The job has checked the room
+    /// for two copies of such a key, and makes only one. A hash is smaller than the other.
+    common: BTreeSet<u128>,
+    preview: Preview,
 }
 
 impl Overlap {
-    pub fn new(source: &Keyspace, wanted: &Keyspace, merge: Merge) -> Overlap {
+    /// The hidden keyspace has these numbers of `keys`, by database.
+    pub fn new(source: &Keyspace, hidden: &Keyspace, merge: Merge, keys: Vec<u64>) -> Overlap {
         Overlap {
-            from: source.id,
-            destination: wanted.shard_map(),
+            present: (source.id, source.shard_map()),
+            loaded: (hidden.id, hidden.shard_map()),
+            merge,
             left: source.shard_set().iter().map(|number| (number, Cursor::default())).collect(),
-            present: 0,
-            common: 0,
-            equal: 0,
-            replaced: Replaced::new(merge),
+            is_sampling: false,
+            unmatched: BTreeSet::new(),
+            created: keys,
+            common: BTreeSet::new(),
+            preview: Preview::default(),
         }
     }
 
-    /// Returns the changes once all present keys are compared with the `loaded` ones.
-    pub fn advance(&mut self, context: &mut Context<'_>, loaded: u64) -> Option<KeyChanges> {
+    /// Returns the changes once all present keys are compared, and the present keys that stay.
+    pub fn advance(&mut self, context: &mut Context<'_>) -> Option<(Preview, Kept)> {
         while let Some((number, response)) = context.take_response() {
             match response {
-                TransferResponse::Summarized { checks, next } => {
-                    self.left.extend(next.map(|next| (number, next)));
-                    self.look_up(context, number, checks);
+                TransferResponse::Summarized { checks, next, .. } => {
+                    self.left.extend(next.filter(|_| !self.is_sampling).map(|next| (number, next)));
+                    self.look_up(context, checks);
                 }
-                TransferResponse::Matched(keys) => {
-                    for ((database, key), is_equal) in keys {
-                        self.common += u64::from(database < DATABASES_MAX);
-                        self.equal += u64::from(database < DATABASES_MAX && is_equal);
-                        self.replaced.add_common(database, &key);
-                    }
+                TransferResponse::Matched { keys, .. } => {
+                    keys.into_iter().for_each(|(key, is_equal)| self.on_matched(&key, is_equal));
                 }
                 other => unreachable!("{other:?} is the response to another request"),
             }
@@ -58,34 +65,63 @@ impl Overlap {
         if !context.attempt.calls.is_idle() {
             return None;
         }
-        let Some((number, from)) = self.left.pop() else { return Some(self.changes(loaded)) };
-        context.transfer(number, self.from.shard(number), TransferRequest::Summarize(from), ONE);
+
+        for (database, key) in std::mem::take(&mut self.unmatched) {
+            if database < DATABASES_MAX && (self.is_sampling || self.merge.mode == MergeMode::Undo)
+            {
+                self.preview.count(database, &key, !self.is_sampling, self.is_sampling);
+            }
+        }
+        if self.is_sampling {
+            return Some(self.finish());
+        }
+
+        let next = self.left.pop();
+        self.is_sampling = next.is_none();
+        let (number, from) = next.unwrap_or_default();
+        let (keyspace, _) = if self.is_sampling { self.loaded } else { self.present };
+        let request =
+            TransferRequest::Summarize { merge: self.merge.clone(), has_digests: true, from };
+        context.transfer(number, keyspace.shard(number), request, ONE);
         None
     }
 
-    fn look_up(&mut self, context: &mut Context<'_>, number: usize, mut checks: Vec<Check>) {
+    fn look_up(&mut self, context: &mut Context<'_>, checks: Vec<Check>) {
         context.attempt.progress.compared += checks.len() as u64;
-        checks.retain(|check| selects(&self.replaced.merge, check.database, &check.key));
-        self.present += checks.iter().filter(|check| check.database < DATABASES_MAX).count() as u64;
-        for (to, values) in
-            self.destination.distribute(Values { checks, ..Values::default() }, number == 0)
-        {
-            context.transfer(
-                number,
-                context.hidden().shard(to),
-                TransferRequest::Match(values.checks),
-                ALL,
-            );
+        self.unmatched.extend(checks.iter().map(|check| (check.database, check.key.clone())));
+
+        let ((keyspace, shards), quorum) =
+            if self.is_sampling { (self.present, ONE) } else { (self.loaded, ALL) };
+        for (to, values) in shards.distribute(Values { checks, ..Values::default() }, true) {
+            context.transfer(to, keyspace.shard(to), TransferRequest::Match(values.checks), quorum);
         }
     }
 
-    fn changes(&self, loaded: u64) -> KeyChanges {
-        let mode = self.replaced.merge.mode;
-        KeyChanges {
-            // A scan can return a key twice.
-            created: loaded.saturating_sub(self.common),
-            changed: if mode == MergeMode::Missing { 0 } else { self.common - self.equal },
-            deleted: if mode == MergeMode::Undo { self.present - self.common } else { 0 },
+    fn on_matched(&mut self, name @ (database, key): &(u16, Bytes), is_equal: bool) {
+        if !self.unmatched.remove(name) || self.is_sampling {
+            return;
         }
+        if self.merge.mode == MergeMode::Import {
+            self.common.insert(key_digest(key, (*database).into()));
+        }
+
+        // Functions and scripts are not counted. A scan can return a key twice.
+        let Some(created) = self.created.get_mut(usize::from(*database)) else { return };
+        *created = created.saturating_sub(1);
+        if !is_equal {
+            self.preview.count(*database, key, true, true);
+        }
+    }
+
+    fn finish(&mut self) -> (Preview, Kept) {
+        let mut preview = std::mem::take(&mut self.preview);
+        for (database, created) in (0..).zip(&self.created).filter(|(_, created)| **created > 0) {
+            preview.databases.entry(database).or_default().created = *created;
+        }
+        let kept = match self.merge.mode {
+            MergeMode::Import => Kept::AllBut(std::mem::take(&mut self.common)),
+            MergeMode::Undo | MergeMode::Missing => Kept::Scripts,
+        };
+        (preview, kept)
     }
 }

@@ -97,7 +97,7 @@ pub(super) fn change_of(
         Some(JobStep::Publish { .. } | JobStep::Replace { .. } | JobStep::Abandon { .. }) => {
             job.hidden = None;
         }
-        Some(JobStep::Export { .. } | JobStep::Fence { .. }) | None => {}
+        Some(JobStep::Export { .. } | JobStep::Merge { .. } | JobStep::Fence { .. }) | None => {}
     }
     assert!(
         job.hidden.is_none() || !job.phase.has_ended(),
@@ -154,7 +154,7 @@ impl Context<'_> {
         !self.cluster.metadata.unconfirmed(version).any(|id| self.cluster.takes_part(id))
     }
 
-    /// Whether the keyspace with this id exports its keys to the hidden one.
+    /// Whether the keyspace with this id exports its keys to the hidden one, or gets those of it.
     pub fn is_exporting(&self, from: GroupId) -> bool {
         let entry = self.cluster.metadata.catalog.keyspaces.get(&from);
         entry.is_some_and(|entry| entry.restrictions.stage.destination().is_some())

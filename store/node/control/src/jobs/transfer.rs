@@ -9,21 +9,23 @@
 //! serves the old data once the new keyspace accepts writes, whichever catalog it has.
 
 use super::fences::{self, Round};
+use super::fit::{check_limit, check_shares, check_size, size_of_keyspace, without_overshoot};
 use super::keys::KeysLoader;
-use super::loader::Loader;
-use super::replaced::Replaced;
+use super::loader::{Kept, Loader};
 use super::runner::{Context, Runner};
 use super::stop::Stop;
 use crate::coverage_points;
-use crate::interface::{Cluster, Outcome, Survey, Work};
-use quorate_membership::{MergeMode, Phase, Task};
+use crate::interface::{Cluster, Outcome, Work};
+use quorate_membership::{Phase, Task};
 use quorate_node::declaration::{ChangeRefusal, Data, JobStep, Keyspace};
 use quorate_redis_data::transfer::{Counts, Pass};
-use quorate_types::{BUCKETS, GroupId, NodeId, Time, bug};
+use quorate_types::{Time, bug};
 use std::time::Duration;
 
-/// How long a deleted or replaced keyspace keeps its data by default, in seconds.
+/// How long a deleted or converted keyspace keeps its data by default, in seconds.
 pub const DELETED_KEPT_S: u64 = 24 * 3600;
+/// Data that a load has replaced stays only until the backup has its last entries, in seconds.
+const REPLACED_KEPT_S: u64 = 3;
 /// The attempt is undone if requests have waited for this long. It is shorter than their timeout.
 const FENCE_MAX: Duration = Duration::from_secs(3);
 /// How long the runner waits until the members that respond know of the job. Their requests fail at
@@ -31,9 +33,6 @@ const FENCE_MAX: Duration = Duration::from_secs(3);
 pub(super) const ANNOUNCE_MAX: Duration = Duration::from_secs(2);
 /// The fence follows a pass in which one page had all changes of each shard, or this many passes.
 const FOLLOW_PASSES_MAX: u32 = 8;
-/// Uneven shards may cost a cache this fraction (1/n) of its data, or this many bytes.
-const EVICTED_SHARE: u64 = 4;
-const EVICTED_MIN_BYTES: u64 = 64 << 10;
 
 #[derive(Default)]
 pub(super) struct Transfer {
@@ -43,8 +42,8 @@ pub(super) struct Transfer {
     round: Round,
     /// When the fence was first proposed.
     fenced_at: Option<Time>,
-    /// For a load: the keys that are not copied, until the loader has begun.
-    replaced: Option<Replaced>,
+    /// What is copied, until the loader has begun.
+    kept: Kept,
 }
 
 #[derive(Default)]
@@ -94,116 +93,6 @@ pub(super) fn check_members(
     }
 }
 
-/// Checks that the data fits in the limit of the new keyspace, and beside the old one on each
-/// member.
-fn check_size(
-    cluster: &Cluster<'_>,
-    survey: &Survey,
-    source: &Keyspace,
-    wanted: &Keyspace,
-) -> Result<(), String> {
-    let total_bytes = size_of_keyspace(survey, source);
-    let evicts = wanted.eviction().is_some_and(|eviction| eviction.policy.evicts());
-    if !evicts {
-        check_limit(total_bytes, wanted)?;
-    }
-    check_room(cluster, survey, total_bytes, wanted)
-}
-
-pub(super) fn size_of_keyspace(survey: &Survey, keyspace: &Keyspace) -> u64 {
-    keyspace.shards().into_iter().map(|shard| size_of_shard(survey, shard)).sum()
-}
-
-/// A keyspace that was full has exceeded its limit by its last writes.
-pub(super) fn without_overshoot(len_bytes: u64) -> u64 {
-    len_bytes - len_bytes / 8
-}
-
-pub(super) fn check_limit(total_bytes: u64, wanted: &Keyspace) -> Result<(), String> {
-    if let Some(limit) = wanted.quota_bytes.filter(|limit| limit.0 < total_bytes) {
-        return Err(format!(
-            "the data has {}, but the keyspace may have only {}: raise its quota_bytes",
-            shown_size(total_bytes),
-            shown_size(limit.0)
-        ));
-    }
-    Ok(())
-}
-
-pub(super) fn check_room(
-    cluster: &Cluster<'_>,
-    survey: &Survey,
-    total_bytes: u64,
-    wanted: &Keyspace,
-) -> Result<(), String> {
-    cluster.check_room_for(wanted).map_err(|refusal| refusal.to_string())?;
-
-    let receivers = cluster.receivers(wanted);
-    let voters = receivers.len().max(1) as u64;
-    let shards = u64::from(wanted.shard_count());
-    let copies = wanted.replicas.map_or(voters, u64::from).min(voters);
-    let needed_bytes = total_bytes.div_ceil(shards) * (shards * copies).div_ceil(voters);
-
-    let is_avoided =
-        |id: NodeId| !receivers.contains(&id) && cluster.metadata.voters().any(|voter| voter == id);
-    let mut storing = survey.iter().filter(|(id, _)| !is_avoided(**id) && !cluster.is_paused(**id));
-    match storing.find(|(_, report)| report.capacity.free_bytes < needed_bytes) {
-        Some((id, report)) => Err(format!(
-            "the copy needs about {} on each node, but {} has room for {}: free memory or disk space there, or purge \
-             deleted keyspaces",
-            shown_size(needed_bytes),
-            cluster.name_of(*id),
-            shown_size(report.capacity.free_bytes)
-        )),
-        None => Ok(()),
-    }
-}
-
-/// Checks that each loaded shard fits in its part of the limit. Keys with the same `{tag}` can fill
-/// one of them.
-fn check_shares(survey: &Survey, hidden: &Keyspace) -> Result<(), String> {
-    let Some(limit) = hidden.eviction().filter(|_| hidden.may_split()) else { return Ok(()) };
-    let shards = hidden.shard_set();
-    let mut total_bytes = 0;
-    let mut excess_bytes = 0;
-    let mut needed_bytes = 0;
-    for number in shards.iter() {
-        let len_bytes = size_of_shard(survey, hidden.id.shard(number));
-        let buckets = shards.buckets(number).len() as u64;
-        total_bytes += len_bytes;
-        excess_bytes +=
-            len_bytes.saturating_sub(limit.max_memory_bytes / u64::from(BUCKETS) * buckets);
-        needed_bytes = needed_bytes.max(len_bytes.div_ceil(buckets) * u64::from(BUCKETS));
-    }
-    // A full cache loses a few keys whenever its shards are not exactly even.
-    let accepted_bytes = if limit.policy.evicts() {
-        total_bytes.saturating_sub(limit.max_memory_bytes)
-            + (total_bytes / EVICTED_SHARE).max(EVICTED_MIN_BYTES)
-    } else {
-        0
-    };
-    if excess_bytes <= accepted_bytes {
-        return Ok(());
-    }
-    Err(format!(
-        "each new shard gets a part of quota_bytes, and one has more data than that: raise the limit to {}, \
-         use fewer shards, or give fewer keys the same {{tag}}",
-        shown_size(needed_bytes)
-    ))
-}
-
-fn size_of_shard(survey: &Survey, shard: GroupId) -> u64 {
-    let sizes = survey.values().filter_map(|report| report.capacity.shard_bytes.get(&shard));
-    sizes.max().copied().unwrap_or(0)
-}
-
-fn shown_size(len_bytes: u64) -> String {
-    match len_bytes.div_ceil(1 << 10) {
-        kib @ ..10_240 => format!("{kib} KiB"),
-        kib => format!("{} MiB", kib.div_ceil(1 << 10)),
-    }
-}
-
 impl Runner for Transfer {
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
         let (source, wanted) = match self.ends.take() {
@@ -247,13 +136,8 @@ impl Runner for Transfer {
 impl Transfer {
     /// Adds the keys of `source` that stay to those that a command has loaded, and replaces
     /// `source` by the result.
-    pub fn onto_loaded(source: Keyspace, wanted: Keyspace, replaced: Replaced) -> Transfer {
-        Transfer {
-            ends: Some((source, wanted)),
-            step: Step::Export,
-            replaced: Some(replaced),
-            ..Transfer::default()
-        }
+    pub fn onto_loaded(source: Keyspace, wanted: Keyspace, kept: Kept) -> Transfer {
+        Transfer { ends: Some((source, wanted)), step: Step::Export, kept, ..Transfer::default() }
     }
 
     /// Returns the next step, or the same one if it must wait.
@@ -303,7 +187,7 @@ impl Transfer {
                 if !context.is_known(version) && context.now < until {
                     return Ok(step);
                 }
-                begin_load(context, source, wanted, self.replaced.take())
+                begin_load(context, source, wanted, std::mem::take(&mut self.kept))
             }
 
             Step::LoadKeys(mut loader) => match loader.advance(context)? {
@@ -387,13 +271,10 @@ impl Transfer {
                 keyspace,
                 until_s: context.cluster.unix_s() + DELETED_KEPT_S,
             }
-        } else if let Task::Load(load) = &context.job.task {
-            coverage_points::KEYSPACE_RESTORED.reach();
+        } else if matches!(context.job.task, Task::Load(_)) {
+            coverage_points::KEYSPACE_SWITCHED.reach();
             context.attempt.progress.unchanged_ms.get_or_insert(context.cluster.unix_ms);
-            // Only an undo discards what clients have written.
-            let is_undo =
-                load.into.as_ref().is_some_and(|(_, merge)| merge.mode == MergeMode::Undo);
-            let until_s = context.cluster.unix_s() + if is_undo { DELETED_KEPT_S } else { 0 };
+            let until_s = context.cluster.unix_s() + REPLACED_KEPT_S;
             JobStep::Replace { hidden, keyspace, until_s }
         } else {
             coverage_points::KEYSPACE_COPIED.reach();
@@ -416,12 +297,7 @@ pub(super) fn check_counts(found: &Counts, expected: &Counts, are_exact: bool) -
     )))
 }
 
-fn begin_load(
-    context: &mut Context<'_>,
-    source: &Keyspace,
-    wanted: &Keyspace,
-    replaced: Option<Replaced>,
-) -> Step {
+fn begin_load(context: &mut Context<'_>, source: &Keyspace, wanted: &Keyspace, kept: Kept) -> Step {
     let hidden = context.hidden();
     let leaves_keys = matches!(
         context.job.task,
@@ -430,7 +306,7 @@ fn begin_load(
     match source.data {
         Data::Keys => Step::LoadKeys(KeysLoader::new(context, source.id, hidden)),
         Data::Redis => Step::Load {
-            loader: Loader::new(source, hidden, wanted, leaves_keys, replaced),
+            loader: Loader::new(source, hidden, wanted, leaves_keys, kept),
             follow_passes: 0,
         },
     }
@@ -476,7 +352,9 @@ fn load(
                 check_members(context.cluster, source, wanted).map_err(Stop::Again)?;
                 return Ok(Step::Fence(loader));
             }
-            Pass::Compare | Pass::Follow | Pass::Final => loader.begin(Pass::Follow),
+            Pass::CopyChecked | Pass::Compare | Pass::Follow | Pass::Final => {
+                loader.begin(Pass::Follow)
+            }
         }
     }
     Ok(Step::Load { loader, follow_passes })

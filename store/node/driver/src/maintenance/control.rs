@@ -4,6 +4,7 @@ use crate::observe::recovery_report::RecoveryReport;
 use crate::requests::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::runtime::handle::Handle;
 use crate::runtime::shard_handle::ShardHandle;
+use quorate_control::jobs::RestoreLimits;
 use quorate_control::{
     Cluster, Controller, Disk, Effect, Input, Liveness, Need, Notice, Options, Outcome, Report,
     Survey, Work, need_for,
@@ -142,7 +143,13 @@ async fn write(
 /// Runs until it is dropped.
 pub async fn run(node: Handle, seed: u64) {
     let cores = quorate_os::cores();
-    let options = Options { repair_after: node.repair_after(), index_gap: INDEX_GAP, seed, cores };
+    let options = Options {
+        repair_after: node.repair_after(),
+        index_gap: INDEX_GAP,
+        restore_limits: RestoreLimits::DEFAULT,
+        seed,
+        cores,
+    };
     let mut controller = Box::new(Controller::new(node.inner.clock.now(), options));
     let mut in_force = node.inner.in_force.subscribe();
     let mut metadata = node.inner.shared.metadata.subscribe();

@@ -82,7 +82,12 @@ impl Handle {
         let free_memory_bytes = meter.and_then(|meter| meter.room_bytes(true));
         let spare_disk_bytes =
             self.free_space().map(|free| free.len_bytes.saturating_sub(free.reserve_len_bytes));
-        Capacity { free_bytes: room_bytes(free_memory_bytes, spare_disk_bytes), shard_bytes }
+        Capacity {
+            free_bytes: room_bytes(free_memory_bytes, spare_disk_bytes),
+            memory_bytes: free_memory_bytes.unwrap_or(u64::MAX),
+            disk_bytes: room_bytes(None, spare_disk_bytes),
+            shard_bytes,
+        }
     }
 
     async fn recovery_report(&self, lists_prepared: bool) -> Option<RecoveryReport> {

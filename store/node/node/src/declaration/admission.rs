@@ -13,6 +13,7 @@ use quorate_types::{GroupId, RequestFailure, bug};
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Admission {
     pub restrictions: Restrictions,
+    has_leader: bool,
     is_read_only: bool,
     lost_databases: u16,
 }
@@ -34,6 +35,7 @@ impl Keyspace {
     pub(crate) fn admission(&self) -> Admission {
         Admission {
             restrictions: self.restrictions,
+            has_leader: self.level.has_leader(),
             is_read_only: self.read_only,
             lost_databases: self.lost_databases,
         }
@@ -105,7 +107,7 @@ impl Admission {
             (
                 TransferRequest::Count
                 | TransferRequest::Inspect { .. }
-                | TransferRequest::Summarize(_)
+                | TransferRequest::Summarize { .. }
                 | TransferRequest::Match(_),
                 _,
             ) => true,
@@ -114,8 +116,16 @@ impl Admission {
                 to == read.to && read.pass != Pass::Final
             }
             (TransferRequest::Read(read), Stage::Fenced { to }) => to == read.to,
-            (TransferRequest::Read(_), Stage::Open | Stage::Loading) => false,
+            (TransferRequest::Read(_), _) => false,
+            (TransferRequest::Load(_), Stage::Merging { .. }) => !self.has_leader,
             (TransferRequest::Load(_), stage) => stage == Stage::Loading,
+            (TransferRequest::Merge(request), _) => self.is_merging(request.version),
         }
+    }
+
+    /// Whether the catalog of this node has the merge that this version has announced.
+    pub fn is_merging(&self, version: u64) -> bool {
+        let Restrictions { stage, .. } = self.restrictions;
+        matches!(stage, Stage::Merging { .. }) && self.restrictions.version == version
     }
 }

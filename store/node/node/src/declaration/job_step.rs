@@ -20,6 +20,8 @@ pub enum JobStep {
     Receive { keyspace: Keyspace, replaces: Option<GroupId> },
     /// Lets `from` export its keys to a hidden keyspace that exists.
     Export { from: GroupId, hidden: GroupId },
+    /// Lets a job write the keys of a hidden keyspace into one that serves clients.
+    Merge { into: GroupId, hidden: GroupId },
     /// The source stops serving.
     Fence { from: GroupId },
     /// The hidden keyspace begins to serve as `keyspace`. The source serves again.
@@ -46,6 +48,7 @@ impl JobStep {
             JobStep::Stage { from, keyspace } => planner.stage(*from, keyspace)?,
             JobStep::Receive { keyspace, replaces } => planner.receive(keyspace, *replaces)?,
             JobStep::Export { from, hidden } => vec![planner.export(*from, *hidden)?],
+            JobStep::Merge { into, hidden } => vec![planner.merge(*into, *hidden)?],
             JobStep::Fence { from } => vec![planner.fence(*from)?],
             JobStep::Publish { hidden, keyspace } => {
                 let published = planner.published(*hidden, keyspace)?;
@@ -170,15 +173,31 @@ impl Planner<'_> {
         Ok(entries)
     }
 
-    fn export(&self, from: GroupId, to: GroupId) -> Result<Entry, ChangeRefusal> {
-        let source = self.with_id(from)?;
-        assert_eq!(source.restrictions.stage, Stage::Open, "a keyspace has at most one job");
-        if source.splitting.is_some() {
-            return Err(ChangeRefusal::Splitting { name: source.name.clone() });
+    /// The keyspace with this id, if its shards can stay the same until the end of a job.
+    fn without_split(&self, id: GroupId) -> Result<&Keyspace, ChangeRefusal> {
+        let keyspace = self.with_id(id)?;
+        assert_eq!(keyspace.restrictions.stage, Stage::Open, "a keyspace has at most one job");
+        if keyspace.splitting.is_some() {
+            return Err(ChangeRefusal::Splitting { name: keyspace.name.clone() });
         }
+        Ok(keyspace)
+    }
+
+    fn export(&self, from: GroupId, to: GroupId) -> Result<Entry, ChangeRefusal> {
+        let source = self.without_split(from)?;
         Ok(self.with_restrictions(
             source,
             Restrictions { stage: Stage::Copying { to }, ..source.restrictions },
+        ))
+    }
+
+    fn merge(&self, into: GroupId, from: GroupId) -> Result<Entry, ChangeRefusal> {
+        let serving = self.without_split(into)?;
+        // With this version, a shard can tell whether its catalog is older than the merge.
+        let version = self.next_version();
+        Ok(self.with_restrictions(
+            serving,
+            Restrictions { stage: Stage::Merging { from }, version, ..serving.restrictions },
         ))
     }
 

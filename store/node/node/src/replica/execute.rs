@@ -296,7 +296,10 @@ impl Replica {
                 TransferResponse::Counts(dataset.counts())
             }
             TransferRequest::Inspect { target, from } => dataset.inspect(*target, *from),
-            TransferRequest::Summarize(from) => dataset.summarize(*from),
+            TransferRequest::Summarize { merge, has_digests, from } => {
+                dataset.summarize(merge, *has_digests, *from)
+            }
+            TransferRequest::Merge(_) => TransferResponse::Refused("it has no leader".to_owned()),
             TransferRequest::Match(checks) => dataset.match_checks(checks),
             TransferRequest::Read(read) => {
                 self.data.export(self.wall_clock.unix_ms(now), self.seeds.next_u64(), read)

@@ -107,13 +107,13 @@ fn for_shard(keyspace: Keyspace, shard: usize, is_last: bool, shards: ShardSet) 
     requests.map(|body| call(keyspace, body))
 }
 
-pub(super) fn call(keyspace: Keyspace, body: Request) -> RedisCall {
+pub(crate) fn call(keyspace: Keyspace, body: Request) -> RedisCall {
     let seen = LogIndex(0);
     let timeout = Some(PROBE_TIMEOUT);
     RedisCall { keyspace, work: RedisWork::Execute(body), seen, max_staleness: None, timeout }
 }
 
-pub(super) fn request<'a>(commands: impl IntoIterator<Item = Vec<&'a str>>) -> Request {
+pub(crate) fn request<'a>(commands: impl IntoIterator<Item = Vec<&'a str>>) -> Request {
     let command = |args: Vec<&str>| {
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes()));
         Command::parse(args.collect(), 0).expect("all are commands")

@@ -5,7 +5,7 @@
 //! the job compares.
 
 use crate::oracle::Published;
-use crate::oracle::undos::RESTORED;
+use crate::oracle::undos::redis_backup;
 use crate::scenario::FaultKind;
 use crate::violation::Invariant;
 use crate::world::World;
@@ -66,8 +66,8 @@ impl World {
         while let Some(Published { source, copy }) = self.env.checks.take_published() {
             self.env.keyspaces.on_published(&copy);
             let mut expected = self.source_contents(&source);
-            if let Some(expected) = &mut expected {
-                self.expect_undo(&copy, expected);
+            if let Some(expected) = expected.as_mut().filter(|_| self.undos.has_loaded(copy.id)) {
+                expected.extend(contents(&redis_backup()));
             }
             for shard in copy.shards() {
                 let replicas = self.shard_contents(shard);
@@ -77,21 +77,6 @@ impl World {
                     let description = format!("Shard {shard} begins to serve, but {difference}.");
                     self.env.report_violation(Invariant::Jobs, description);
                 }
-            }
-        }
-    }
-
-    /// If an undo has made `copy`, turns the data of its source into its result.
-    fn expect_undo(&mut self, copy: &Keyspace, expected: &mut Contents) {
-        let Some((backup, is_missing)) = self.undos.backup_in(copy.id) else { return };
-        let found = self.source_contents(copy).expect("it has a leader");
-        expected.retain(|(_, key), _| is_missing || !key.starts_with(RESTORED.as_bytes()));
-        for (key, content) in contents(&backup) {
-            // A key that is evicted while the job runs was not missing when it began. Both orders
-            // are valid.
-            let may_stay_deleted = is_missing && self.undos.was_present(copy.id, &key.1);
-            if !may_stay_deleted || found.contains_key(&key) {
-                expected.entry(key).or_insert(content);
             }
         }
     }

@@ -56,11 +56,13 @@ impl World {
             return;
         }
         let repair_after_ms = Some(self.env.scenario.settings.repair_after_ms).filter(|ms| *ms > 0);
+        let seed = self.env.timeline.decide(Topic::Control, id).next_u64();
         let options = Options {
             repair_after: repair_after_ms.map(Duration::from_millis),
             index_gap: INDEX_GAP,
             cores: 1,
-            seed: self.env.timeline.decide(Topic::Control, id).next_u64(),
+            restore_limits: super::undos::limits(seed),
+            seed,
         };
         let host = &mut self.hosts[&id];
         let control = Control {
@@ -231,6 +233,8 @@ impl World {
             let is_full = self.env.scenario.settings.full_nodes.contains(&other.0);
             let capacity = Capacity {
                 free_bytes: if is_full { 0 } else { u64::MAX },
+                memory_bytes: u64::MAX,
+                disk_bytes: if is_full { 0 } else { u64::MAX },
                 shard_bytes: members.shards_placed_on(other).map(|shard| (shard, 1)).collect(),
             };
             let published =

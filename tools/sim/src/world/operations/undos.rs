@@ -2,20 +2,25 @@
 //! decide.
 //!
 //! Each request goes to another node. Its calls can stall like those of a controller, and arrive
-//! after the command has given the attempt up.
+//! after the command has given the attempt up. Meanwhile, another client writes the same keys.
 
-use crate::oracle::undos::{LEASED, RESTORED, backup_of};
+use crate::oracle::undos::{LEASED, RESTORED, backup_of, redis_backup};
+use crate::scenario;
+use crate::world::clients::probes::{call, request};
+use crate::world::clients::requests::FIRST_LINK_PROBE;
 use crate::world::environment::timing_seed::Topic;
 use crate::world::{Event, MS, World};
-use quorate_control::jobs::{Delivery, Feed, FeedPlan, FeedRequest, Stop, plan_feed};
+use quorate_control::jobs::{
+    Delivery, Feed, FeedPlan, FeedRequest, RestoreLimits, Stop, plan_feed,
+};
 use quorate_control::{CallId, Effect, Input};
 use quorate_kv::Copied;
 use quorate_membership::{Job, JobId, Load, Merge, MergeMode, Phase, Selection, Task};
-use quorate_node::declaration::{DATABASES_MAX, DEFAULT_GROUP, Keyspace};
+use quorate_node::declaration::{DEFAULT_GROUP, Keyspace};
 use quorate_redis_data::transfer::{Counts, Pass, Values};
-use quorate_redis_data::{Command, Dataset, LocalExport, UnixMs};
+use quorate_redis_data::{Dataset, LocalExport};
 use quorate_types::{Bytes, GroupId, NodeId, Time};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The calls of the deliveries have ids from here on. Each one has `CALLS_MAX` of them.
@@ -28,19 +33,20 @@ const PROPOSAL_PAUSE: Duration = Duration::from_millis(500);
 /// Until the healing, the command gives a page up after this time.
 const TIMEOUT: Duration = Duration::from_millis(700);
 const HEALED_TIMEOUT: Duration = Duration::from_secs(5);
+/// The writes to the keys of undos have ids from here on. A run has at most this many.
+const FIRST_WRITE: u64 = FIRST_LINK_PROBE + (1 << 38);
+const WRITES_MAX: u64 = 150;
 
 #[derive(Default)]
 pub(crate) struct Undos {
     /// By their hidden keyspaces.
     attempts: BTreeMap<GroupId, Attempt>,
     deliveries: u64,
+    writes: u64,
 }
 
 struct Attempt {
     change: usize,
-    is_missing: bool,
-    /// The restored keys that were present when it began.
-    present: BTreeSet<Bytes>,
     /// The last one ends the attempt.
     feeds: VecDeque<Feed>,
     page: Option<Page>,
@@ -55,14 +61,15 @@ struct Page {
     sent_at: Time,
 }
 
-/// The data of one undo. Each has a key of its own, and a list that all have.
-fn backup(change: usize) -> Dataset {
-    let mut dataset = Dataset::new(DATABASES_MAX);
-    for line in [format!("SET {RESTORED}{change} x"), format!("RPUSH {RESTORED}list {change} a")] {
-        let arguments = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
-        dataset.evaluate(UnixMs(0), 0, &Command::parse(arguments, 0).expect("it is valid"));
+/// The limits of one controller. With the small ones, a few keys need several writes, or are too
+/// many to appear at once.
+pub(super) fn limits(seed: u64) -> RestoreLimits {
+    let default = RestoreLimits::DEFAULT;
+    RestoreLimits {
+        at_once_keys: if seed.is_multiple_of(3) { 1 } else { default.at_once_keys },
+        write_len_bytes: if seed.is_multiple_of(4) { default.write_len_bytes } else { 20 },
+        ..default
     }
-    dataset
 }
 
 /// Each effect is a page, as for large values. So a page that arrived twice would lengthen the
@@ -70,23 +77,18 @@ fn backup(change: usize) -> Dataset {
 fn feeds(mut backup: Dataset) -> VecDeque<Feed> {
     let mut export = LocalExport::begin(&mut backup);
     let mut pages = Vec::new();
-    for pass in [Pass::Copy, Pass::Compare] {
-        while let Some(mut values) = export.read(&mut backup, pass).expect("it does not change") {
-            let effects = std::mem::take(&mut values.effects);
-            pages.extend(
-                effects
-                    .into_iter()
-                    .map(|effect| Values { effects: vec![effect], ..values.clone() }),
-            );
-            pages.push(values);
-        }
+    while let Some(values) =
+        export.read(&mut backup, Pass::CopyChecked).expect("it does not change")
+    {
+        let Values { effects, checks, .. } = values;
+        pages.extend(effects.into_iter().map(|effect| (vec![effect], Vec::new())));
+        pages.push((Vec::new(), checks));
     }
-    pages
-        .into_iter()
-        .filter(|page| !page.is_empty())
-        .map(Feed::Values)
-        .chain([Feed::Seal(backup.counts())])
-        .collect()
+
+    let feed = |(position, (effects, checks))| {
+        Feed::Values(Values { effects, checks, is_absolute: true, position })
+    };
+    (0..).zip(pages).map(feed).chain([Feed::Seal(backup.counts())]).collect()
 }
 
 /// The same for etcd keys.
@@ -115,11 +117,17 @@ pub(crate) fn task(change: usize, keyspace: &Keyspace, is_missing: bool) -> Task
         prefixes: leased.chain([RESTORED]).map(Bytes::from).collect(),
         excluded: Vec::new(),
     };
+    // An import is the load that replaces the shards, and keeps the keys of clients.
+    let merge = if mode == MergeMode::Undo && keyspace.id != DEFAULT_GROUP && change % 4 == 3 {
+        Merge { mode: MergeMode::Import, selection: Selection::default() }
+    } else {
+        Merge { mode, selection }
+    };
     Task::Load(Box::new(Load {
         source: String::new(),
         token: change as u64,
         declaration: keyspace.for_new_shards().encoded(),
-        into: Some((keyspace.id, Merge { mode, selection })),
+        into: Some((keyspace.id, merge)),
         len_bytes: 0,
         sealed: None,
         is_approved: true,
@@ -139,14 +147,9 @@ impl Undos {
         None
     }
 
-    /// Whether a key existed during the attempt with this hidden keyspace.
-    pub fn was_present(&self, keyspace: GroupId, key: &Bytes) -> bool {
-        self.attempts[&keyspace].present.contains(key)
-    }
-
-    /// What was loaded into this keyspace, and whether only for the missing keys.
-    pub fn backup_in(&self, keyspace: GroupId) -> Option<(Dataset, bool)> {
-        self.attempts.get(&keyspace).map(|attempt| (backup(attempt.change), attempt.is_missing))
+    /// Whether the keys of a backup were loaded into this keyspace.
+    pub fn has_loaded(&self, keyspace: GroupId) -> bool {
+        self.attempts.contains_key(&keyspace)
     }
 }
 
@@ -161,17 +164,16 @@ impl World {
             Some((id, job.epoch, hidden, load.into.clone()?))
         };
         let waiting = self.env.checks.members().running_jobs().find_map(needs_data);
+        let is_writing = self.write_restored_keys(change);
         self.env.timeline.schedule(
-            if waiting.is_some() { STEP_NS } else { WAIT_NS },
+            if waiting.is_some() || is_writing { STEP_NS } else { WAIT_NS },
             Event::FeedUndo { change },
         );
-        let Some((id, epoch, hidden, (into, merge))) = waiting else { return };
+        let Some((id, epoch, hidden, (into, _))) = waiting else { return };
         let known = self.undos.attempts.remove(&hidden);
         let new = || Attempt {
             change,
-            present: self.restored_keys(into),
-            is_missing: merge.mode == MergeMode::Missing,
-            feeds: if into == DEFAULT_GROUP { key_feeds(id) } else { feeds(backup(change)) },
+            feeds: if into == DEFAULT_GROUP { key_feeds(id) } else { feeds(redis_backup()) },
             page: None,
             next_proposal_at: Time(0),
         };
@@ -183,22 +185,37 @@ impl World {
         self.undos.attempts.insert(hidden, attempt);
     }
 
-    fn restored_keys(&mut self, keyspace: GroupId) -> BTreeSet<Bytes> {
-        let shards: Vec<GroupId> =
-            self.env.checks.groups().filter(|shard| shard.keyspace() == keyspace).collect();
-        let mut keys = BTreeSet::new();
-        for shard in shards {
-            let all = self
-                .env
-                .oracle(shard)
-                .redis_dataset()
-                .into_iter()
-                .flat_map(|dataset| dataset.keys(0, UnixMs(0)));
-            keys.extend(
-                all.filter(|key| key.starts_with(RESTORED.as_bytes())).map(Bytes::copy_from_slice),
-            );
+    /// While the job of this change has all its Redis data, writes some of its keys. Returns whether
+    /// it has.
+    fn write_restored_keys(&mut self, change: usize) -> bool {
+        let is_sealed = |(_, job): (JobId, &Job)| match &job.task {
+            Task::Load(load) => {
+                let is_of_redis = load.into.as_ref().is_some_and(|(id, _)| *id != DEFAULT_GROUP);
+                load.token == change as u64 && load.sealed.is_some() && is_of_redis
+            }
+            _ => false,
+        };
+        let is_due = self.env.checks.members().running_jobs().any(is_sealed);
+        if !is_due || self.undos.writes == WRITES_MAX || self.healed_at.is_some() {
+            return false;
         }
-        keys
+
+        self.undos.writes += 1;
+        let rng = &mut self.env.timeline.decide(Topic::Control, NodeId(1));
+        let node = NodeId(1 + rng.below(self.env.scenario.nodes));
+        let [key, other] = [(); 2].map(|()| format!("{RESTORED}{}", rng.below(6)));
+        let list = format!("{RESTORED}list");
+        let command = match rng.below(5) {
+            0 => vec!["DEL", &key, &list],
+            1 => vec!["RPUSH", &list, "new"],
+            2 => vec!["SET", &key, "new"],
+            _ => vec!["MSET", &key, "new", &other, "new"],
+        };
+        if self.can_feed(node) {
+            let id = FIRST_WRITE + self.undos.writes;
+            self.redis().request(node, id, call(scenario::Keyspace::Redis, request([command])));
+        }
+        true
     }
 
     fn can_feed(&self, node: NodeId) -> bool {

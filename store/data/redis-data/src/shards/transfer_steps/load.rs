@@ -7,6 +7,7 @@ use crate::databases::entry::UnixMs;
 use crate::dataset::Dataset;
 use crate::inspect::Held;
 use crate::transfer::{Check, TransferResponse, Values};
+use crate::value::Value;
 use bytes::Bytes;
 use quorate_resp::double_text;
 
@@ -53,15 +54,8 @@ impl Dataset {
         }
         let shift_ms = if values.is_absolute { self.ahead_ms().saturating_neg() } else { now.0 };
         for effect in &values.effects {
-            let key = effect.change.key().cloned().unwrap_or_default();
-            if !self.can_apply(effect, &key) {
-                return TransferResponse::Different(key);
-            }
-            let mut effect = effect.clone();
-            pieces::shift(&mut effect.change, shift_ms);
-            if self.apply(&effect).changed {
-                self.note_logged(&effect);
-                applied.push(effect);
+            if !self.load_effect(effect, shift_ms, applied) {
+                return TransferResponse::Different(key_of(effect));
             }
         }
         let moved =
@@ -70,6 +64,26 @@ impl Dataset {
             || self.compare(&values.checks, None),
             |check| TransferResponse::Different(check.key.clone()),
         )
+    }
+
+    /// Applies an effect of an export, with `shift_ms` added to its times. Returns false, and does
+    /// nothing, if it does not fit the value of its key.
+    pub(super) fn load_effect(
+        &mut self,
+        effect: &Effect,
+        shift_ms: i64,
+        applied: &mut Vec<Effect>,
+    ) -> bool {
+        if !self.can_apply(effect, &key_of(effect)) {
+            return false;
+        }
+        let mut effect = effect.clone();
+        pieces::shift(&mut effect.change, shift_ms);
+        if self.apply(&effect).changed {
+            self.note_logged(&effect);
+            applied.push(effect);
+        }
+        true
     }
 
     fn checked(&self, check: &Check) -> Option<Held<'_>> {
@@ -99,10 +113,20 @@ impl Dataset {
     /// Executes [`TransferRequest::Match`](crate::transfer::TransferRequest::Match).
     #[must_use]
     pub fn match_checks(&self, checks: &[Check]) -> TransferResponse {
-        let found = checks.iter().filter(|check| self.checked(check).is_some());
-        TransferResponse::Matched(
-            found.map(|check| ((check.database, check.key.clone()), self.passes(check))).collect(),
-        )
+        let mut keys = Vec::new();
+        let mut memory_bytes = 0;
+        for check in checks {
+            let Some(held) = self.checked(check) else { continue };
+            // A summary does not have the deadlines of fields.
+            let is_summarized = match held.value {
+                Value::Hash(hash) => hash.first_expiry_ms().is_none(),
+                _ => true,
+            };
+            let passes = is_summarized && self.passes(check);
+            memory_bytes += if passes { held.memory_bytes() } else { 0 };
+            keys.push(((check.database, check.key.clone()), passes));
+        }
+        TransferResponse::Matched { keys, memory_bytes }
     }
 
     fn can_apply(&self, effect: &Effect, key: &[u8]) -> bool {

@@ -21,7 +21,14 @@ impl LocalExport {
         dataset.keep_export_to(None);
         let target = Target { has_leader: true, is_sharded: false };
         LocalExport {
-            read: Read { to: GroupId(0), target, pass: Pass::Copy, page: 0, token: 0 },
+            read: Read {
+                to: GroupId(0),
+                target,
+                first_database: 0,
+                pass: Pass::Copy,
+                page: 0,
+                token: 0,
+            },
             has_passed: false,
         }
     }

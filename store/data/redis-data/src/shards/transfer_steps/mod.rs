@@ -3,6 +3,9 @@
 mod incompatible_keys;
 mod load;
 mod local;
+mod merge;
+#[cfg(test)]
+mod merge_tests;
 mod pieces;
 mod read;
 #[cfg(test)]

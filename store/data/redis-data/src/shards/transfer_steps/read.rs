@@ -8,9 +8,10 @@ use crate::inspect::Held;
 use crate::transfer::export::{Changed, Export, Key, PARTIAL_LEN_MIN, Progress};
 use crate::transfer::{
     Check, Counts, Cursor, ITEM_LEN_BYTES, IncompatibleKey, Page, Pass, Read, TransferResponse,
-    effect_len_bytes,
+    effect_len_bytes, selects,
 };
 use bytes::Bytes;
+use quorate_membership::Merge;
 use quorate_types::codec::decode_whole;
 use quorate_types::{GroupId, bug};
 use std::collections::BTreeSet;
@@ -19,6 +20,8 @@ use std::collections::BTreeSet;
 const PAGE_LEN_BYTES: usize = 256 << 10;
 /// Reading this many elements for a digest counts as one byte of a page.
 const DIGEST_LEN_BYTES: usize = 4;
+/// Reading a key that is not selected counts as this many bytes.
+const SKIPPED_KEY_LEN_BYTES: usize = 16;
 /// How many keys a scan reads before it looks at the size of the page.
 const SCAN_STEP: usize = 16;
 
@@ -26,7 +29,9 @@ impl Export {
     fn read(&mut self, dataset: &Dataset, now: UnixMs, pass: Pass) -> Page {
         if self.last.as_ref().is_none_or(|(_, page)| page.counts.is_some()) {
             self.progress = match pass {
-                Pass::Copy | Pass::Compare => Progress::Scan(Cursor::default()),
+                Pass::Copy | Pass::CopyChecked | Pass::Compare => {
+                    Progress::Scan(Cursor { database: self.first_database, position: 0 })
+                }
                 Pass::Follow | Pass::Final => {
                     Progress::Sweep { from: Key::default(), left: self.changed.len() }
                 }
@@ -99,11 +104,13 @@ impl Export {
     ) {
         let key = (database, Bytes::copy_from_slice(held.key));
         self.next.keys += u64::from(database < dataset.databases());
-        if pass == Pass::Copy {
+        if pass == Pass::Compare {
+            self.send_changes(dataset, now, &key);
+        } else {
             self.take_changed(&key);
             self.send(dataset, now, &key, &Changed::Whole);
-        } else {
-            self.send_changes(dataset, now, &key);
+        }
+        if pass != Pass::Copy {
             self.add_check(dataset, now, key, true);
         }
     }
@@ -243,24 +250,35 @@ impl Dataset {
 
     /// Executes [`TransferRequest::Summarize`](crate::transfer::TransferRequest::Summarize).
     #[must_use]
-    pub fn summarize(&self, from: Cursor) -> TransferResponse {
+    pub fn summarize(&self, merge: &Merge, has_digests: bool, from: Cursor) -> TransferResponse {
         let epoch = UnixMs(self.ahead_ms().saturating_neg());
         let mut checks = Vec::new();
+        let mut memory_bytes = 0;
         let mut spent_bytes = 0;
+        let mut summarize = |database, held: Held<'_>| {
+            if !selects(merge, database, held.key) {
+                return SKIPPED_KEY_LEN_BYTES;
+            }
+            let summary = pieces::summary(held, epoch, has_digests);
+            let key = Bytes::copy_from_slice(held.key);
+            checks.push(Check { database, key, summary: Some(summary) });
+            memory_bytes += held.memory_bytes();
+
+            let digested = if has_digests { summary.len as usize } else { 0 };
+            ITEM_LEN_BYTES + held.key.len() + digested / DIGEST_LEN_BYTES
+        };
+
         let mut next = Some(from);
         while let Some(from) = next.filter(|_| spent_bytes < PAGE_LEN_BYTES) {
+            if from.database < self.databases() && !merge.selection.has_database(from.database) {
+                next = Some(Cursor { database: from.database + 1, position: 0 });
+                continue;
+            }
             next = self.walk_all(from, SCAN_STEP, |database, held| {
-                let summary = pieces::summary(held, epoch, true);
-                spent_bytes +=
-                    ITEM_LEN_BYTES + held.key.len() + summary.len as usize / DIGEST_LEN_BYTES;
-                checks.push(Check {
-                    database,
-                    key: Bytes::copy_from_slice(held.key),
-                    summary: Some(summary),
-                });
+                spent_bytes += summarize(database, held);
             });
         }
-        TransferResponse::Summarized { checks, next }
+        TransferResponse::Summarized { checks, memory_bytes, next }
     }
 
     /// Ends the export, unless it is for the keyspace with this id.

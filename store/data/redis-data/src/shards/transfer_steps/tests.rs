@@ -38,7 +38,14 @@ impl Pair {
             let reply = run(&mut source, SOURCE_NOW, line);
             assert!(!reply.is_error(), "{line}: {reply:?}");
         }
-        let read = Read { to: GroupId(512), target, pass: Pass::Copy, page: 0, token: 0 };
+        let read = Read {
+            to: GroupId(512),
+            target,
+            first_database: 0,
+            pass: Pass::Copy,
+            page: 0,
+            token: 0,
+        };
         Pair { source, destination: Dataset::new(2), read }
     }
 

@@ -59,7 +59,8 @@ impl SpeculativeReplica {
     /// Like all responses, this one is held until it is certain that this node led when it was
     /// executed.
     fn confirm_barrier(&self, upto: LogIndex) -> Option<LogIndex> {
-        let mut barrier = self.barrier().filter(|barrier| *barrier <= upto);
+        let is_whole = !self.dataset.is_partly_merged();
+        let mut barrier = self.barrier().filter(|barrier| *barrier <= upto && is_whole);
         bug!(BACKUP_UNCONFIRMED, barrier = Some(upto));
         if barrier.is_none() {
             coverage_points::BARRIER_TOO_OLD.reach();

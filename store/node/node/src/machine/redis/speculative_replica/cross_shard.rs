@@ -66,7 +66,7 @@ impl SpeculativeReplica {
         batch: &mut Batch,
         out: &mut Vec<MachineEffect>,
     ) -> Option<RedisRequest> {
-        if !self.dataset.has_prepared() && self.participant.is_idle() {
+        if !self.dataset.has_locks() && self.participant.is_idle() {
             return Some(request);
         }
 
@@ -163,7 +163,8 @@ impl SpeculativeReplica {
             _ => {
                 let mut actions = Vec::new();
                 match self.decide(now, &request, batch, &mut actions) {
-                    Some(response) => batch.responses.push((request, response)),
+                    Some(Ok(response)) => batch.responses.push((request, response)),
+                    Some(Err(failure)) => self.respond(request.origin, Err(failure), out),
                     None => self.coordinator.begin(now, term, request, &self.dataset, &mut actions),
                 }
                 return self.act(actions, out);
@@ -226,7 +227,7 @@ impl SpeculativeReplica {
         request: &RedisRequest,
         batch: &mut Batch,
         actions: &mut Vec<Action>,
-    ) -> Option<ShardResponse> {
+    ) -> Option<Result<ShardResponse, RequestFailure>> {
         let (step, mut reply_limit) = self.coordinator.own_step(request)?;
         let before = Point::of(&self.dataset, batch);
         let own = if self.participant.must_yield(&request.body, Some(step)) {
@@ -234,6 +235,9 @@ impl SpeculativeReplica {
         } else {
             self.run_step(None, step, request.deadline.since(now), &mut reply_limit, batch)
         };
+
+        let is_held = self.has_changed_held_keys(&before, batch);
+        let own = if is_held { Err(Refusal::Changed) } else { own };
 
         Some(match self.coordinator.decide(now, request, own, actions) {
             Ok(commit) => {
@@ -245,13 +249,17 @@ impl SpeculativeReplica {
                 batch.effects.push(self.dataset.decide(commit.id, &commit.participants));
                 batch.kind = EntryKind::Synced;
                 bug!(DECISION_IN_MEMORY, batch.kind = EntryKind::Plain);
-                commit.response
+                Ok(commit.response)
             }
             Err(refusal) => {
                 // Other commands of this shard may have succeeded.
                 let served = before.undo(&mut self.dataset, batch);
                 self.requeue_served(served);
-                ShardResponse::Refused(refusal)
+                if is_held {
+                    Err(RequestFailure::Fenced)
+                } else {
+                    Ok(ShardResponse::Refused(refusal))
+                }
             }
         })
     }

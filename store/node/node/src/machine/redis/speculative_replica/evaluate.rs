@@ -9,6 +9,7 @@ use crate::machine::redis::entry::{self, EntryKind};
 use crate::machine::redis::outcomes;
 use crate::machine::redis::transactions::Participant;
 use crate::messages::redis_messages::{RedisRequest, RedisResponse, ToGroup};
+use quorate_redis_data::transfer::TransferResponse;
 use quorate_redis_data::{
     Change, ENTRY_LEN_MAX_BYTES, Effect, ShardRequest, ShardResponse, TOGETHER, UnixMs,
 };
@@ -149,6 +150,7 @@ impl SpeculativeReplica {
             || self.is_expiry_due(now)
             || self.is_time_due(now)
             || self.coordinator.must_forget()
+            || self.fence.has_abandoned_merge(&self.dataset)
             // Locked keys cannot be evicted. Each entry tries it nevertheless.
             || self.dataset.must_evict() && !self.dataset.has_locks() && !self.fence.is_closed();
         has_work && self.can_begin_entry()
@@ -174,6 +176,10 @@ impl SpeculativeReplica {
         let before = self.dataset.savepoint();
         let mut batch = Batch::new(at, term.0, before, Vec::new());
         self.dataset.begin_entry();
+        if self.fence.has_abandoned_merge(&self.dataset) {
+            self.dataset.end_merge(&mut batch.effects);
+            self.after_merge_step(batch.at);
+        }
         let admits = self.remove_due(now, &mut batch);
 
         let mut len_bytes = 0;
@@ -201,7 +207,7 @@ impl SpeculativeReplica {
             } else if let Some(request) = self.pass_fence(now, request, out)
                 && let Some(request) = self.pass_range(now, request, out)
                 && let Some(request) = self.pass_locks(request, &mut batch, out)
-                && !self.execute_any(now, term, request, &mut batch, out)
+                && !self.execute_unless_held(now, term, request, &mut batch, out)
             {
                 break;
             }
@@ -455,7 +461,7 @@ impl SpeculativeReplica {
     }
 
     /// Executes one request. Returns whether others can join the batch.
-    fn execute_any(
+    pub(super) fn execute_any(
         &mut self,
         now: Time,
         term: Term,
@@ -486,6 +492,9 @@ impl SpeculativeReplica {
             ShardRequest::Transfer(step) => {
                 let response =
                     self.fence.execute_transfer(step, &mut self.dataset, &mut self.rng, batch);
+                if matches!(response, TransferResponse::Merged(_)) {
+                    self.after_merge_step(batch.at);
+                }
                 batch.responses.push((request, ShardResponse::Transfer(response)));
                 // A fence is the last request of its entry, and other steps have used up the turn.
                 return false;

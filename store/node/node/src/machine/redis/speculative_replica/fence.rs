@@ -65,6 +65,15 @@ impl Fence {
         !is_partial && self.refusal(read).is_none()
     }
 
+    /// Whether the shard has a merge whose job has ended without it, as after a forced recovery.
+    #[inline]
+    pub fn has_abandoned_merge(&self, dataset: &Dataset) -> bool {
+        dataset.running_merge().is_some_and(|merge| {
+            self.admission.restrictions.version >= merge.version
+                && !self.admission.is_merging(merge.version)
+        })
+    }
+
     /// Executes the request of a job.
     pub fn execute_transfer(
         &mut self,
@@ -84,7 +93,14 @@ impl Fence {
             }
             TransferRequest::Count => TransferResponse::Counts(dataset.counts()),
             TransferRequest::Inspect { target, from } => dataset.inspect(*target, *from),
-            TransferRequest::Summarize(from) => dataset.summarize(*from),
+            TransferRequest::Summarize { merge, has_digests, from } => {
+                dataset.summarize(merge, *has_digests, *from)
+            }
+            TransferRequest::Merge(request) => {
+                // The job deletes its data once all shards have responded.
+                batch.kind = EntryKind::Synced;
+                dataset.merge(batch.at, request, &mut batch.effects)
+            }
             TransferRequest::Match(checks) => dataset.match_checks(checks),
             TransferRequest::Read(read) => dataset.export(batch.at, rng.next_u64(), read),
             TransferRequest::Load(values) => {

@@ -172,7 +172,7 @@ impl SpeculativeReplica {
         batch: &mut Batch,
     ) -> Option<ShardResponse> {
         batch.at = self.clock.now(now);
-        let has_locks = self.dataset.has_prepared() || !self.participant.is_idle();
+        let has_locks = self.dataset.has_locks() || !self.participant.is_idle();
         let is_locked = has_locks
             && self.participant.conflict(&request.body, None, &self.dataset, batch.at).is_some();
         if is_locked || !self.remove_due(now, batch) || batch.has_expired_keys {
@@ -188,7 +188,8 @@ impl SpeculativeReplica {
         let (response, is_complete) = self.within_allowance(now, request, batch);
 
         // The queue has the rules for locks, and for requests that need the router.
-        let has_met_lock = self.has_met_lock(&before, batch);
+        let has_met_lock =
+            self.has_met_lock(&before, batch) || self.has_changed_held_keys(&before, batch);
         let needs_router = matches!(
             response,
             Some(

@@ -13,7 +13,7 @@ use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::script_supervisor::ScriptSupervisor;
 use crate::messages::redis_messages::{Origin, RedisRequest};
-use quorate_redis_data::{Dataset, Savepoint};
+use quorate_redis_data::{Dataset, Effect, Savepoint};
 use quorate_types::{NO_WAITER, Time};
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,8 +99,7 @@ impl SpeculativeReplica {
     }
 
     pub(super) fn has_met_lock(&mut self, before: &Point, batch: &Batch) -> bool {
-        self.dataset.take_met_lock()
-            || self.participant.is_violated_by(&batch.effects[before.effects..])
+        self.dataset.take_met_lock() || self.participant.is_violated_by(before.effects(batch))
     }
 
     /// A script can use keys that it does not declare. If a transaction or a router has locked one
@@ -137,6 +136,11 @@ impl Point {
             effects: batch.effects.len(),
             responses: batch.responses.len(),
         }
+    }
+
+    /// The effects since then.
+    pub fn effects<'a>(&self, batch: &'a Batch) -> &'a [Effect] {
+        &batch.effects[self.effects..]
     }
 
     /// Undoes everything since then, and returns the requests.

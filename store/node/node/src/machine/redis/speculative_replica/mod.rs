@@ -21,6 +21,7 @@
 //! | `inline` | executes requests on the thread of their client, which keeps the responses |
 //! | `long_scripts` | runs long-running scripts |
 //! | `cross_shard` | executes the steps of cross-shard transactions |
+//! | `held_keys` | refuses writes to the keys that a job is restoring |
 //! | `barrier` | finds one moment for a backup of all shards |
 //! | `storage` | writes rows, splits the data, and deletes a copy that this node should not keep |
 //!
@@ -54,6 +55,7 @@ mod execution;
 mod execution_times;
 mod fence;
 mod fresh_reads;
+mod held_keys;
 mod held_responses;
 mod in_flight;
 mod inline;

@@ -305,7 +305,7 @@ impl SpeculativeReplica {
             return true;
         }
         bug!(FOLLOWER_IGNORES_LOCKS, return false);
-        self.dataset.has_prepared()
+        self.dataset.has_locks()
             && request.commands().iter().any(|command| self.dataset.is_blocked(command, at))
     }
 
