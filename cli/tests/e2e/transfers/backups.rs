@@ -224,6 +224,11 @@ fn restore_cluster(base: &str, at: &str) {
     let mut process =
         start(&serve.split(' ').collect::<Vec<_>>(), Path::new(&format!("{base}/log")));
     process.wait_for("ready: ");
+    // The first read has the raised revision, and Lua can write it.
+    let read = said(format!("kv get none --json --endpoints {clients} --user shop:pw"));
+    let revision = serde_json::from_str::<Value>(&read).unwrap()["revision"].as_i64().unwrap();
+    assert!((10_i64.pow(9)..10_i64.pow(14)).contains(&revision), "{read}");
+
     check_jobs(&mut Redis::log_in_at(&redis, "root"));
     let mut carts = Redis::log_in_at(&redis, "shop");
     carts.until("HGET cart lamp", "2");

@@ -5,7 +5,7 @@ use super::moment::{self, show};
 use super::options::{Access, Context, failed};
 use crate::load::report::Report;
 use crate::snapshot::file_name;
-use crate::snapshot::restore::{CLUSTER_BUMP, HOW_TO_START, NewNode, Revisions, Source, Sources};
+use crate::snapshot::restore::{HOW_TO_START, NewNode, Revisions, Source, Sources};
 use quorate_archive::ArchivedKeyspace;
 use quorate_backup::{Backup, ValueFile};
 use quorate_command::connection::ConnectionArgs;
@@ -115,7 +115,8 @@ impl Args {
 
         let declarations = Declarations::of(catalog.iter().map(Keyspace::for_new_shards).collect())
             .map_err(failed)?;
-        let revisions = Revisions { upto: None, bump: Some(CLUSTER_BUMP), follow_clock: true };
+        // A larger bump would put the store ahead of the clock, and of the next restore.
+        let revisions = Revisions { upto: None, bump: Some(1), follow_clock: true };
         self.node.restore(&sources, declarations, revisions, |name, kv| {
             if digest(kv)? != digests[name] {
                 return Err(Failure::new(format!(

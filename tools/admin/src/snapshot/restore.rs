@@ -20,10 +20,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// So that revisions do not run out, however often a cluster is restored.
-const BUMP_MAX: i64 = 1_000_000_000_000_000;
+/// A tenth of the revisions that Lua clients can write.
+const BUMP_MAX: i64 = 10_000_000_000_000;
 /// The default for a snapshot of a whole cluster, whose clients usually continue with the new one.
-pub(crate) const CLUSTER_BUMP: i64 = 1_000_000_000;
+const CLUSTER_BUMP: i64 = 1_000_000_000;
 
 pub(crate) const HOW_TO_START: &str = "start it with `quorate serve`, your settings for TLS and users, and the same --name, --data-dir, --cluster and --cluster-token";
 

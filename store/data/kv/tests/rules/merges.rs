@@ -142,7 +142,8 @@ fn an_import_needs_an_empty_store_and_starts_its_leases_at_its_end() {
 fn only_the_first_write_after_a_restore_raises_the_revision_to_the_clock() {
     let mut kv = abc();
     kv.await_revision_floor();
-    for unix_ms in [5, 9] {
+    // 100 and 200 ms after the start of 2026.
+    for unix_ms in [1_767_225_600_100, 1_767_225_600_200] {
         apply(&mut kv, Envelope { unix_ms: Some(unix_ms), ..Command::Put(put("a", "")).into() })
             .unwrap();
     }

@@ -8,7 +8,7 @@ use crate::runtime::registry::Hosted;
 use crate::runtime::shard_handle::ShardHandle;
 use crate::runtime::turns;
 use crate::runtime::waiters::Completion;
-use quorate_kv::{Envelope, Quota, Refusal, View};
+use quorate_kv::{Command, Envelope, Quota, Refusal, View};
 use quorate_node::declaration::{Data, Durability, Level};
 use quorate_node::{Input, ReadRequest, ServingState, WriteRequest, WriteResult};
 use quorate_trace::Span;
@@ -22,6 +22,8 @@ const GRACE: Duration = Duration::from_millis(500);
 /// A job can refuse writes for a while with [`Refusal::Held`]. They are proposed again after this
 /// pause.
 const HELD_PAUSE: Duration = Duration::from_millis(100);
+/// How often a write to a restored store checks whether the time is known.
+const CLOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// A whole keyspace on a running node. What concerns only one of its shards, such as the leader, is
 /// in a [`ShardHandle`]. A keyspace with etcd keys always has exactly one shard.
@@ -305,7 +307,7 @@ impl Keyspace {
     ) -> Result<WriteResult, RequestFailure> {
         let deadline = self.deadline(options);
         if self.local_view().awaits_revision_floor() {
-            envelope.unix_ms = Some(self.node.clock.unix().0);
+            envelope.unix_ms = Some(Box::pin(self.common_time(deadline)).await?);
         }
 
         // Only during a job can a write be held, so only then is it copied.
@@ -320,6 +322,20 @@ impl Keyspace {
             tokio::time::sleep(HELD_PAUSE).await;
         }
         self.propose_once(envelope, options, deadline).await
+    }
+
+    /// The time of most members, in milliseconds since 1970. A node that has just started waits for
+    /// their clocks.
+    async fn common_time(&self, deadline: Time) -> Result<i64, RequestFailure> {
+        while self.node.clock.now() < deadline {
+            let now = self.node.clock.now();
+            let own = self.node.clock.unix();
+            if let Some(unix) = self.node.shared.monitor.with(|state| state.common_time(now, own)) {
+                return Ok(unix.0);
+            }
+            tokio::time::sleep(CLOCK_PAUSE).await;
+        }
+        Err(RequestFailure::NotApplied)
     }
 
     /// Sends a write to the executor of the shard, and waits until it is applied here or has
@@ -399,7 +415,15 @@ impl Keyspace {
         options: RequestOptions,
     ) -> Result<Arc<View>, RequestFailure> {
         self.confirm(self.first_shard(), max_staleness, options).await?;
-        self.check_serving(self.first_shard()).map(|()| self.local_view())
+        let view = self.check_serving(self.first_shard()).map(|()| self.local_view())?;
+        if !view.awaits_revision_floor() {
+            return Ok(view);
+        }
+
+        // Clients may have seen later revisions than a restored store has. Any write raises them.
+        // If none is possible, the keys can still be read.
+        let _ = Box::pin(self.execute_traced(Envelope::by_node(Command::Tick), options)).await;
+        Ok(self.local_view())
     }
 
     /// Waits until this node has applied all writes to `shard` that are older than `max_staleness`.
