@@ -12,11 +12,12 @@ use quorate_sim::{bugs, run};
 use quorate_testkit::seeds;
 use quorate_types::Bug;
 
-pub const CASES: [Case; 6] = [
+pub const CASES: [Case; 7] = [
     (bugs::UNDO_HOLDS_NOTHING, undos_keep_other_keys),
     (bugs::UNDO_IGNORES_PREPARED, undos_keep_other_keys),
     (bugs::UNDO_IGNORES_SELECTION, undos_keep_other_keys),
     (bugs::UNDO_REVIVES_LOCKS, undos_keep_locks),
+    (bugs::UNDO_WRITES_EACH_PAGE, undos_keep_locks),
     (bugs::FENCE_UNLOGGED, reads_are_never_old),
     (bugs::FENCE_OF_OLD_VERSION, reads_are_never_old),
 ];

@@ -120,6 +120,41 @@ async fn an_undo_of_default_leaves_coordination_in_the_present_and_can_be_undone
     assert_eq!(changes(&quorate(&format!("{undo} --missing --yes")).unwrap()), json!([1, 0, 0]));
 }
 
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_difference_of_etcd_keys_is_one_revision_if_it_fits() {
+    let cluster = Cluster::start(&steady().nodes(3));
+    let dir = tempfile::tempdir().unwrap();
+    let quorate = |line: &str| quorate(&cluster.endpoints(), line).unwrap();
+    let etcd = &client(&cluster, "default");
+
+    let value = "x".repeat(1 << 20);
+    let mut revision = 0;
+    for number in 0..25 {
+        revision = put(etcd, &format!("{}/{number}", number / 16), &value, 0).await;
+    }
+    quorate(&format!("backup enable {}", dir.path().display()));
+
+    for (options, created, is_at_once) in
+        [("--prefix 0/", 16, true), ("--exclude 1/ --missing", 16, true), ("--missing", 25, false)]
+    {
+        etcd.delete(Keys::all()).await.unwrap();
+        let before = all(etcd).await.header.unwrap().revision;
+        let watch = WatchOptions { start_revision: before + 1, ..WatchOptions::default() };
+        let mut watcher = etcd.watch(Keys::all(), watch);
+
+        let undo = format!("backup restore default --revision {revision} --in-place --yes");
+        assert_eq!(changes(&quorate(&format!("{undo} {options}"))), json!([created, 0, 0]));
+
+        let mut events = Vec::new();
+        while events.len() < created {
+            events.extend(watcher.next().await.unwrap().events);
+        }
+        let last = events.pop().unwrap().kv.unwrap().mod_revision;
+        assert_eq!(last == before + 1, is_at_once, "{options}");
+    }
+}
+
 #[test]
 fn an_undo_of_some_redis_keys_keeps_the_others_and_can_be_undone() {
     let cluster = Cluster::start(&steady().nodes(1));

@@ -60,6 +60,7 @@ pub use maintenance::verify::{Damage, VerifyError, verify};
 pub use operations::envelope::{Envelope, SessionWrite};
 pub use operations::meter::{
     Cost, ENTRY_LEN_MAX_BYTES, PAIR_LEN_BYTES, REPEATED_LEN_MAX_BYTES, REPEATED_STEPS_MAX,
+    change_len_bytes,
 };
 pub use operations::session::{KEPT_LEN_MAX_BYTES, WINDOW as SESSION_WINDOW};
 pub use requests::event::{Event, EventKind, History, HistoryError};

@@ -8,6 +8,7 @@ quorate_types::bugs! {
     LAST_CHANGES_SKIPPED, "last-changes-skipped", "A conversion does not read what has changed just before the fence.";
     LAST_READ_FROM_ONE, "last-read-from-one", "A conversion reads its last changes from one replica of a keyspace without a leader.";
     ATTEMPT_NEVER_TAKEN_OVER, "attempt-never-taken-over", "A new controller leaves the jobs of the last one as they are.";
+    UNDO_WRITES_EACH_PAGE, "undo-writes-each-page", "An undo of etcd keys writes a small difference in several revisions.";
     UNDO_REVIVES_LOCKS, "undo-revives-locks", "An undo writes the keys that had a lease.";
     UNDO_IGNORES_SELECTION, "undo-ignores-selection", "An undo of some keys deletes all others.";
     // Room.

@@ -86,8 +86,7 @@ impl Content {
 /// Describes an undo or an import that had written only some of its keys at this moment.
 fn unfinished_job(kv: &Kv) -> Option<String> {
     let state = kv.view().merge_state().ok()?;
-    let is_partial = state.running.is_some() && kv.revision() > state.unchanged;
-    is_partial.then(|| {
+    state.is_partial.then(|| {
         format!(
             "the keys that job {} had yet to write; it began after revision {}",
             state.job, state.unchanged

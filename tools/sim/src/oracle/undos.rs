@@ -1,5 +1,5 @@
 //! **Undos:** an undo changes no lock, and nothing after its end. Then the keys are those of its
-//! backup.
+//! backup. etcd keys are so after its first change, because their difference fits into one revision.
 //!
 //! Source: ADR 51 and ADR 80.
 
@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 
 /// The keys with this prefix are in the backups of undos. No history has them.
 pub const RESTORED: &str = "restored/";
+/// An undo excludes this prefix. It is between the keys of each backup, so they are in two pages.
+pub const EXCLUDED: &str = "restored/excluded/";
 /// The keys of clients that an undo selects, too. All of them have leases.
 pub const LEASED: [&str; 2] = ["lease/", "lock/"];
 
@@ -66,6 +68,9 @@ pub(super) fn check_entry(job: JobId, before: &View, events: &[Event], after: &V
     let mut expected: BTreeMap<Bytes, Bytes> = plain.map(|pair| (pair.key, pair.value)).collect();
     if mode == Some(MergeMode::Missing) {
         expected.extend(present.clone());
+    }
+    if !events.is_empty() && restored_in(after) != expected {
+        return broken(Invariant::Jobs, format!("Job {job} shows a part of {expected:?}."));
     }
     if mode.is_some() && is.running.is_none() && present != expected {
         return broken(

@@ -38,8 +38,11 @@ pub struct MergeState {
     pub job: u64,
     /// `None` after its end.
     pub running: Option<Merge>,
-    /// Whether it has ended at once, because it is an import and the keyspace was not empty.
+    /// Whether it has ended without a change: by [`MergeStep::Refuse`], or because it is an import
+    /// and the keyspace was not empty.
     pub is_refused: bool,
+    /// Whether it has written some of its keys, but not all of them.
+    pub is_partial: bool,
     /// The revision at its beginning.
     pub unchanged: Revision,
     /// The highest key of its writes, and the revision after that write.
@@ -48,7 +51,11 @@ pub struct MergeState {
     pub changes: KeyChanges,
 }
 
-layout! { struct MergeState { job, running, is_refused, unchanged, last_key, revision, changes } }
+layout! {
+    struct MergeState {
+        job, running, is_refused, is_partial, unchanged, last_key, revision, changes
+    }
+}
 
 impl View {
     /// # Errors
@@ -61,9 +68,9 @@ impl View {
 impl MergeStep {
     pub(crate) fn validate(&self) -> Result<(), Refusal> {
         match self {
-            MergeStep::Begin(_) | MergeStep::End => Ok(()),
+            MergeStep::Begin(_) | MergeStep::End | MergeStep::Refuse => Ok(()),
             MergeStep::Copy(copied) => copied.validate(),
-            MergeStep::Write(changes) => {
+            MergeStep::Write { changes, .. } => {
                 let are_keys =
                     changes.iter().all(|(key, _)| (1..=KEY_LEN_MAX_BYTES).contains(&key.len()));
                 let is_ordered = changes.is_sorted_by(|(left, _), (right, _)| left < right);
@@ -100,16 +107,27 @@ impl MergeState {
                     ..MergeState::default()
                 };
             }
-            (MergeStep::Write(changes), Some(mode)) => self.write(store, mode, changes)?,
+            (MergeStep::Write { changes, is_last }, Some(mode)) => {
+                let before = self.changes;
+                self.write(store, mode, changes)?;
+                // A late copy of an earlier write changes nothing.
+                self.is_partial = !is_last && (self.is_partial || self.changes != before);
+            }
             (MergeStep::Copy(copied), Some(MergeMode::Import)) => {
                 copied.apply(store, leases)?;
                 self.changes.created = store.counts().keys();
+                self.is_partial = true;
             }
             (MergeStep::End, Some(mode)) => {
                 if mode == MergeMode::Import {
                     start_leases(store, leases)?;
                 }
                 self.running = None;
+                self.is_partial = false;
+            }
+            (MergeStep::Refuse, Some(_)) if self.changes == KeyChanges::default() => {
+                self.running = None;
+                self.is_refused = true;
             }
             _ => return Ok(Outcome::Done),
         }

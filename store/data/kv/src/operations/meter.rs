@@ -65,7 +65,8 @@ pub(crate) fn pair_len_bytes(pair: &KeyValue) -> u64 {
 }
 
 /// The memory for a change that replaces or deletes `pair`. Several rows contain the key.
-pub(crate) fn change_len_bytes(pair: &KeyValue) -> u64 {
+#[must_use]
+pub fn change_len_bytes(pair: &KeyValue) -> u64 {
     CHANGE_LEN_BYTES + (4 * pair.key.len() + pair.value.len()) as u64
 }
 

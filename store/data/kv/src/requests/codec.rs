@@ -45,9 +45,10 @@ layout! {
     }
     enum MergeStep: "step of a merge" {
         1 = Begin(merge),
-        2 = Write(changes),
+        2 = Write { changes, is_last },
         3 = Copy(copied),
         4 = End,
+        5 = Refuse,
     }
     struct Copied { revision, leases, pairs, deleted, revoked }
     struct DeleteRequest { range, prev_kv }

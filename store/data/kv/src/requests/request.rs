@@ -368,8 +368,14 @@ pub enum MergeStep {
     /// An import does not begin if the keyspace has keys or leases.
     Begin(Merge),
     /// Gives these keys, which are in order, these values in one revision. `None` deletes a key.
-    Write(Vec<(Bytes, Option<Bytes>)>),
+    /// `is_last` says that no other key differs.
+    Write {
+        changes: Vec<(Bytes, Option<Bytes>)>,
+        is_last: bool,
+    },
     /// Adds the pairs of an import.
     Copy(Copied),
     End,
+    /// Ends the merge as refused, unless it has changed a key.
+    Refuse,
 }

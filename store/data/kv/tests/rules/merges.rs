@@ -15,12 +15,9 @@ fn begin(mode: MergeMode) -> MergeStep {
 
 /// An empty value deletes its key.
 fn write(changes: &[(&str, &str)]) -> MergeStep {
-    MergeStep::Write(
-        changes
-            .iter()
-            .map(|(key, value)| (bytes(key), (!value.is_empty()).then(|| bytes(value))))
-            .collect(),
-    )
+    let change =
+        |(key, value): &(&str, &str)| (bytes(key), (!value.is_empty()).then(|| bytes(value)));
+    MergeStep::Write { changes: changes.iter().map(change).collect(), is_last: false }
 }
 
 fn values(kv: &mut Kv) -> [String; 4] {
@@ -115,6 +112,35 @@ fn a_missing_key_is_created_once() {
     apply(&mut kv, Command::Delete(delete(one("d")))).unwrap();
     step(&mut kv, 1, missing());
     assert_eq!(get(&mut kv, "d"), None);
+}
+
+#[test]
+fn a_merge_is_partial_from_its_first_write_to_its_last() {
+    let mut kv = abc();
+    let last = MergeStep::Write { changes: vec![(bytes("b"), None)], is_last: true };
+    let first = || write(&[("a", "old")]);
+    for (next, is_partial) in
+        [(begin(MergeMode::Undo), false), (first(), true), (last, false), (first(), false)]
+    {
+        step(&mut kv, 1, next);
+        assert_eq!(kv.commit().unwrap().view.merge_state().unwrap().is_partial, is_partial);
+    }
+}
+
+#[test]
+fn a_merge_can_be_refused_only_before_its_first_change() {
+    let mut kv = abc();
+    for (job, steps, is_refused, value) in [
+        (1, [MergeStep::Refuse, write(&[("a", "old")])], true, "1"),
+        (2, [write(&[("a", "old")]), MergeStep::Refuse], false, "old"),
+    ] {
+        step(&mut kv, job, begin(MergeMode::Undo));
+        steps.into_iter().for_each(|next| step(&mut kv, job, next));
+
+        let state = kv.commit().unwrap().view.merge_state().unwrap();
+        assert_eq!((state.is_refused, state.running.is_none()), (is_refused, is_refused));
+        assert_eq!(values(&mut kv)[0], value);
+    }
 }
 
 #[test]

@@ -33,12 +33,11 @@ impl From<ReadError> for Stop {
     }
 }
 
-/// Some pairs from `first` on, and where the next page begins if there is one.
+/// The first pairs of `range`, and where the next page begins if there is one.
 pub(super) fn read_page(
     view: &View,
-    first: &Bytes,
+    range: KeyRange,
 ) -> Result<(Vec<KeyValue>, Option<Bytes>), ReadError> {
-    let range = KeyRange { key: first.clone().max(KeyRange::all().key), ..KeyRange::all() };
     let mut request = RangeRequest { range, limit: PAGE_KEYS, ..RangeRequest::default() };
     let budget = Cost { response_len_bytes: PAGE_LEN_MAX_BYTES, ..Cost::ANY };
     let page = loop {
@@ -107,7 +106,8 @@ impl KeysLoader {
     /// are.
     fn next_page(&mut self, first: &Bytes) -> Result<(Vec<KeyValue>, u64), ReadError> {
         let source = self.source.as_ref().expect("it was read first");
-        let (page, next) = read_page(source, first)?;
+        let range = KeyRange { key: first.clone().max(KeyRange::all().key), ..KeyRange::all() };
+        let (page, next) = read_page(source, range)?;
         self.next = next;
         let (leased, pairs): (Vec<_>, Vec<_>) =
             page.into_iter().partition(|pair| pair.lease.is_some());

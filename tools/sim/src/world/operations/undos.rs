@@ -4,7 +4,7 @@
 //! Each request goes to another node. Its calls can stall like those of a controller, and arrive
 //! after the command has given the attempt up. Meanwhile, another client writes the same keys.
 
-use crate::oracle::undos::{LEASED, RESTORED, backup_of, redis_backup};
+use crate::oracle::undos::{EXCLUDED, LEASED, RESTORED, backup_of, redis_backup};
 use crate::scenario;
 use crate::world::clients::probes::{call, request};
 use crate::world::clients::requests::FIRST_LINK_PROBE;
@@ -115,7 +115,7 @@ pub(crate) fn task(change: usize, keyspace: &Keyspace, is_missing: bool) -> Task
     let selection = Selection {
         databases: Vec::new(),
         prefixes: leased.chain([RESTORED]).map(Bytes::from).collect(),
-        excluded: Vec::new(),
+        excluded: vec![Bytes::from(EXCLUDED)],
     };
     // An import is the load that replaces the shards, and keeps the keys of clients.
     let merge = if mode == MergeMode::Undo && keyspace.id != DEFAULT_GROUP && change % 4 == 3 {
