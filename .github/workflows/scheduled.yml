@@ -31,7 +31,7 @@ jobs:
           - gameday --all --part 7/8
           - gameday --all --part 8/8
           - gameday --minutes 60
-          - gameday --minutes 1 none/rolling-restart none/undo-keyspace
+          - gameday --minutes 1 none/rolling-restart none/undo-key none/undo-prefix none/undo-keyspace none/restore-cluster
           - trial backup
           - compat chaos-clients
           - compat chart

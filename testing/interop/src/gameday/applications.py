@@ -65,6 +65,16 @@ class Application:
     def reconcile(self):
         """The steps of its manual after a restore of the cluster."""
 
+    def suspended(self):
+        """A context with the steps of its manual before and after a restore of the cluster."""
+        return contextlib.nullcontext()
+
+    def undo_prefix(self):
+        """Makes a mistake, and undoes it with the recipe of its manual. The procedure of this name calls it."""
+
+    def undo_keyspace(self):
+        """The same for all of its data."""
+
 
 class Lists(Application):
     """Appends to one list for each node, in a keyspace that it shares with others."""
@@ -504,14 +514,23 @@ class Load:
     @contextlib.contextmanager
     def paused(self):
         """For a time without a cluster. The audits come first, so that all work of the applications has ended."""
-        with contextlib.ExitStack() as turns:
-            for client in self.clients:
-                turns.enter_context(client.turn)
-                client.failing_since = client.wronged_since = None
+        with self.without(*self.applications), contextlib.ExitStack() as stack:
             self.is_paused = True
-            turns.callback(setattr, self, "is_paused", False)
+            stack.callback(setattr, self, "is_paused", False)
 
             self.audit()
+            for application in self.applications:
+                stack.enter_context(application.suspended())
+            yield
+
+    @contextlib.contextmanager
+    def without(self, *applications):
+        """The clients of these applications take no step meanwhile."""
+        with contextlib.ExitStack() as turns:
+            for client in self.clients:
+                if client.application in applications:
+                    turns.enter_context(client.turn)
+                    client.failing_since = client.wronged_since = None
             yield
 
     def wake(self):

@@ -17,8 +17,10 @@ import time
 import urllib.request
 from pathlib import Path
 
+import recipes
 from applications import ERRORS, TIMEOUT_S, Application, Flows, encoded
 from cluster import LIVE, PASSWORD, endpoints
+from launcher import moment
 from machine import DEADLINE_S, MIB, Failed, certificate, run, until
 
 SAMPLE_INTERVAL_S = 5
@@ -77,41 +79,90 @@ class Program(Application):
     def connect(self, machine):
         return machine
 
+    def stop(self, name):
+        self.programs[name].terminate()
+        until(f"{name} has stopped", lambda: self.programs[name].poll() is not None)
+
+    def follow(self, page, at):
+        """Undoes the changes since this moment, with the commands of a page in the manual."""
+        recipes.follow(page, self.user, at, self.cluster.operate, self.stop, self.start)
+
 
 class Kubernetes(Program):
-    """An API server and its controllers, in a home keyspace that the API server compacts. A step scales a deployment."""
+    """An API server and its controllers, in a home keyspace that the API server compacts. A step scales a deployment.
+
+    The namespace `shop` has objects with owners. The garbage collector deletes one that it sees without its owner.
+    """
 
     user = "kubernetes"
     url = "https://127.0.0.1:6443"
+    names = ["kube-apiserver", "kube-controller-manager"]
     deployments = "/apis/apps/v1/namespaces/default/deployments"
+    shop = "/api/v1/namespaces/shop"
+    stateful_sets = "/apis/apps/v1/namespaces/shop/statefulsets"
+    databases = ["db0", "db1", "db2"]
 
     def __init__(self, cluster):
         super().__init__(cluster)
         # For each node: the numbers of pods that its deployment may have.
         self.wanted = {machine.name: {0} for machine in cluster.machines}
         add_tenant(cluster, self.user)
-        self.start()
+        self.cert, self.key = issue_certificate(cluster, self.user)
+        for name in self.names:
+            self.start(name)
 
         for node in self.wanted:
-            pod = {"metadata": {"labels": {"node": node}}, "spec": {"containers": [{"name": "web", "image": "web"}]}}
-            spec = {"replicas": 0, "selector": {"matchLabels": {"node": node}}, "template": pod}
-            insist("Kubernetes serves", lambda: self.create({"metadata": {"name": node}, "spec": spec}))
+            self.create(self.deployments, node, spec=self.pods(0, node=node))
 
-    def create(self, deployment):
+        self.create("/api/v1/namespaces", "shop")
+        for name in self.databases:
+            self.create_database(name)
+        until("each database has its volume claim", lambda: len(self.shop_objects()) == 3 * len(self.databases))
+        self.lasting = self.shop_objects()
+
+    def pods(self, replicas, **labels):
+        pod = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "web", "image": "web"}]}}
+        return {"replicas": replicas, "selector": {"matchLabels": labels}, "template": pod}
+
+    def create_database(self, name):
+        """A stateful set that owns a volume claim and a secret."""
+        claim = {"metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}
+        volumes = {"volumeClaimTemplates": [claim], "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Delete"}}
+        self.create(self.stateful_sets, name, spec=self.pods(1, database=name) | volumes)
+        self.create_secret(name, owner_uid=self.items(self.stateful_sets)[name]["uid"])
+
+    def create_secret(self, name, owner_uid):
+        owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": name, "uid": owner_uid}
+        self.create(f"{self.shop}/secrets", name, {"ownerReferences": [owner]}, stringData={"password": name})
+
+    def create(self, path, name, metadata=(), **fields):
         # An attempt without a response can have created it.
-        if deployment["metadata"]["name"] not in [each["metadata"]["name"] for each in self.request("GET", self.deployments)["items"]]:
-            self.request("POST", self.deployments, deployment)
+        body = {"metadata": dict(metadata, name=name), **fields}
+        insist(f"Kubernetes creates {name}", lambda: name in self.items(path) or self.request("POST", path, body))
 
-    def start(self):
-        cert, key = issue_certificate(self.cluster, self.user)
+    def items(self, path):
+        """The metadata of the objects in a list, by their names."""
+        return {each["metadata"]["name"]: each["metadata"] for each in insist("Kubernetes lists", lambda: self.request("GET", path))["items"]}
+
+    def shop_objects(self):
+        """The owners and their dependents, unless their deletion has begun."""
+        paths = [self.stateful_sets, f"{self.shop}/secrets", f"{self.shop}/persistentvolumeclaims"]
+        found = {f"{path}/{name}": metadata for path in paths for name, metadata in self.items(path).items()}
+        return {(path, metadata["uid"]) for path, metadata in found.items() if "deletionTimestamp" not in metadata}
+
+    def start(self, name):
+        {"kube-apiserver": self.start_api, "kube-controller-manager": self.start_controllers}[name]()
+
+    def start_api(self):
         (LIVE / "tokens").write_text("token,admin,admin,system:masters\n")
         self.spawn("kube-apiserver", cwd=LIVE, command=f"""kube-apiserver --etcd-servers={endpoints(self.cluster.machines)}
-            --etcd-cafile={self.cluster.ca_file} --etcd-certfile={cert} --etcd-keyfile={key} --etcd-compaction-interval=20s
+            --etcd-cafile={self.cluster.ca_file} --etcd-certfile={self.cert} --etcd-keyfile={self.key} --etcd-compaction-interval=20s
             --bind-address=127.0.0.1 --advertise-address=192.0.2.1 --cert-dir=api --token-auth-file=tokens
-            --service-account-issuer=https://example.com --service-account-signing-key-file={key}
-            --service-account-key-file={cert}""".split())
+            --service-account-issuer=https://example.com --service-account-signing-key-file={self.key}
+            --service-account-key-file={self.cert}""".split())
         insist("the API server is ready", lambda: self.request("GET", "/api/v1/namespaces/default"))
 
+    def start_controllers(self):
         config = {
             "current-context": "c",
             "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
@@ -119,9 +170,13 @@ class Kubernetes(Program):
             "clusters": [{"name": "c", "cluster": {"server": self.url, "insecure-skip-tls-verify": True}}],
         }
         (LIVE / "kubeconfig").write_text(json.dumps(config))
+
         # The controllers exit when they lose their leadership, so that must outlast a restart of all nodes.
         patience = ["--leader-elect-lease-duration=120s", "--leader-elect-renew-deadline=100s"]
-        self.spawn("kube-controllers", ["kube-controller-manager", "--kubeconfig=kubeconfig", "--secure-port=0", *patience], cwd=LIVE)
+        # Each start has its own lease, so that it does not wait that long for the last one.
+        lease = f"--leader-elect-resource-name=controllers-{time.time_ns()}"
+        command = ["kube-controller-manager", "--kubeconfig=kubeconfig", "--secure-port=0", lease, *patience]
+        self.spawn("kube-controller-manager", command, cwd=LIVE)
 
     def request(self, method, path, body=None):
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
@@ -133,6 +188,28 @@ class Kubernetes(Program):
         self.request("PATCH", f"{self.deployments}/{node}", {"spec": {"replicas": pods}})
         self.wanted[node] = {pods}
 
+    def undo_prefix(self):
+        at = moment(margin_s=1)
+        self.request("DELETE", self.shop)
+        until("the namespace is gone", lambda: "shop" not in self.items("/api/v1/namespaces"))
+
+        with self.cluster.load.without(self):
+            self.follow("kubernetes-storage.md", at)
+        self.violations.extend(self.lost_objects())
+
+    @contextlib.contextmanager
+    def suspended(self):
+        for name in reversed(self.names):
+            self.stop(name)
+        yield
+        for name in self.names:
+            self.start(name)
+
+    def lost_objects(self):
+        self.create_secret("orphan", owner_uid="none")
+        until("the garbage collector runs", lambda: "orphan" not in self.items(f"{self.shop}/secrets"))
+        return [f"{path} is gone, or was created again" for path, _ in sorted(self.lasting - self.shop_objects())]
+
     def audit(self):
         def wrong_deployments():
             pods = self.request("GET", "/api/v1/namespaces/default/pods")["items"]
@@ -142,6 +219,7 @@ class Kubernetes(Program):
         with contextlib.suppress(Failed):
             until("the controllers have caught up", lambda: not wrong_deployments())
         yield from (f"the deployment {node} has the wrong number of pods" for node in wrong_deployments())
+        yield from self.lost_objects()
 
         if "/registry" in self.cluster.operate("quorate kv get /registry --prefix"):
             yield "its keys are in the default keyspace"
@@ -162,11 +240,20 @@ class Objects(Application):
         # For each batch: the number of the last step that has written it.
         self.acknowledged = {}
 
+        for machine in cluster.machines:
+            with self.connect(machine) as client:
+                for batch in range(self.batches):
+                    insist("the keys are written", lambda: self.write(client, machine.name, batch, 0))
+
     def connect(self, machine):
         return self.cluster.http(self.user, machine, timeout=TIMEOUT_S, retry_for=0)
 
     def step(self, client, node, number):
-        batch = f"/registry/objects/{node}/{number % self.batches}/"
+        self.write(client, node, number % self.batches, number)
+
+    def write(self, client, node, batch_number, number):
+        # In the order of keys, they are between the stateful sets and their dependents.
+        batch = f"/registry/shop.example.com/objects/{node}/{batch_number}/"
         value = base64.b64encode(number.to_bytes(8) + random.randbytes(self.value_bytes)).decode()
         puts = [{"request_put": {"key": encoded(f"{batch}{at}"), "value": value}} for at in range(self.batch_len)]
         client.request("POST", "/v3/kv/txn", {"success": puts})
@@ -271,7 +358,7 @@ class Vault(Program):
         self.acknowledged = []
         self.token = ""
         add_tenant(cluster, self.user)
-        self.start()
+        self.start("vault")
 
         # Only one response has the keys, so that request is not repeated.
         insist("Vault has started", lambda: self.request("GET", "sys/init"))
@@ -284,7 +371,7 @@ class Vault(Program):
         if "kv/" not in self.request("GET", "sys/mounts"):
             self.request("POST", "sys/mounts/kv", {"type": "kv"})
 
-    def start(self):
+    def start(self, name):
         cert, key = certificate()
         storage = {"address": endpoints(self.cluster.machines), "etcd_api": "v3", "ha_enabled": "true"}
         login = {"username": self.user, "password": PASSWORD}
@@ -296,7 +383,7 @@ class Vault(Program):
             "disable_mlock": True,
         }
         (LIVE / "vault.json").write_text(json.dumps(config))
-        self.spawn("vault", ["vault", "server", "-config", LIVE / "vault.json"])
+        self.spawn(name, ["vault", "server", "-config", LIVE / "vault.json"])
 
     def unseal(self):
         insist("Vault is unsealed", lambda: self.request("PUT", "sys/unseal", {"key": self.key}))
@@ -308,17 +395,42 @@ class Vault(Program):
         self.request("PUT", f"kv/{node}-{number}", {"number": number})
         self.acknowledged.append(f"{node}-{number}")
 
-    def audit(self):
-        self.programs["vault"].terminate()
-        self.programs["vault"].wait()
-        self.start()
+    def undo_keyspace(self):
+        """The mistake includes a new encryption key. A Vault that kept it would write secrets that nobody can read."""
+        with self.cluster.load.without(self):
+            changed, deleted = self.acknowledged[:2]
+            at = moment(margin_s=1)
+            self.request("PUT", f"kv/{changed}", {"number": "wrong"})
+            self.request("DELETE", f"kv/{deleted}")
+            self.request("PUT", "sys/rotate")
+
+            self.follow("vault.md", at)
+            self.unseal()
+            self.violations.extend(self.wrong_secrets([changed, deleted]))
+
+    @contextlib.contextmanager
+    def suspended(self):
+        self.stop("vault")
+        yield
+        self.start("vault")
         self.unseal()
 
-        names = insist("Vault lists its secrets", lambda: self.request("LIST", "kv"))["data"]["keys"]
-        if missing := set(self.acknowledged) - set(names):
-            yield f"{len(missing)} of {len(self.acknowledged)} secrets are missing"
-        # Only then is one decrypted.
-        self.request("GET", f"kv/{self.acknowledged[0]}")
+    def wrong_secrets(self, names):
+        stored = insist("Vault lists its secrets", lambda: self.request("LIST", "kv"))["data"]["keys"]
+        if missing := set(names) - set(stored):
+            yield f"{len(missing)} of {len(names)} secrets are missing"
+
+        # Only a read decrypts a secret.
+        for name in {*names[:2], *names[-10:]} - missing:
+            number = insist(f"Vault reads {name}", lambda: self.request("GET", f"kv/{name}"))["data"]["number"]
+            if not name.endswith(f"-{number}"):
+                yield f"the secret {name} is {number}"
+
+    def audit(self):
+        self.stop("vault")
+        self.start("vault")
+        self.unseal()
+        return self.wrong_secrets(self.acknowledged)
 
 
 class Patroni(Program):
@@ -365,6 +477,25 @@ class Patroni(Program):
         if self.state(0, "primary") != self.first_state:
             self.violations.append("its primary has changed")
         self.state(1, "replica")
+
+    @contextlib.contextmanager
+    def suspended(self):
+        """In its maintenance mode, Patroni keeps the primary although it cannot renew its lock."""
+        self.set_pause(True)
+        yield
+        until("the primary has its lock again", lambda: "patroni-0" in self.cluster.operate("quorate kv get /service/shop/leader --prefix --keyspace patroni"))
+        self.set_pause(False)
+
+    def set_pause(self, is_paused):
+        def is_known(number):
+            return insist("Patroni responds", lambda: call("GET", f"http://127.0.0.1:{8008 + number}/patroni")).get("pause", False) == is_paused
+
+        insist("Patroni changes its mode", lambda: call("PATCH", "http://127.0.0.1:8008/config", {"pause": is_paused}))
+        until("both servers know the mode", lambda: is_known(0) and is_known(1))
+
+    def audit(self):
+        if insist("Patroni has its primary", lambda: self.state(0, "primary")) != self.first_state:
+            yield "its primary has changed"
 
 
 APPLICATIONS = [Kubernetes, Objects, Queue, Visitors, OtherFlows, Vault, Patroni]

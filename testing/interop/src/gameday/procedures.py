@@ -198,6 +198,9 @@ def undo_prefix(cluster):
     """Brings the keys with one prefix back."""
     undo(cluster, "bank", "bank", [f"order:{number}" for number in range(100)], "--prefix order:")
 
+    for application in cluster.load.applications:
+        application.undo_prefix()
+
 
 @procedure(once=True)
 def undo_keyspace(cluster):
@@ -214,6 +217,9 @@ def undo_keyspace(cluster):
     cluster.operate(f"quorate backup restore patroni --at {at} --in-place --yes")
     if "mistake" in cluster.operate("quorate kv get m --prefix --keyspace patroni"):
         raise Lost("an etcd key from after the moment is still there")
+
+    for application in cluster.load.applications:
+        application.undo_keyspace()
 
 
 @procedure(replaces_all_nodes=True, once=True)
