@@ -62,7 +62,7 @@ impl Tables for TemporaryTables {
     fn commit(&mut self, batch: Batch) -> Result<(), TableError> {
         let mut places = Batch::new();
         for Change { table, key, value } in batch {
-            let place = value.map(|value| self.file.append(&value)).transpose().map_err(failed)?;
+            let place = value.map(|value| self.file.append(value)).transpose().map_err(failed)?;
             let value = place.map(|place| (place.start, place.end).encoded().into());
             // The key may share its buffer with the values.
             places.push(Change { table, key: Bytes::copy_from_slice(&key), value });

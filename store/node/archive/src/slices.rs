@@ -74,17 +74,23 @@ impl Queue {
     pub fn push(&mut self, blocks: &mut Blocks, record: &[u8]) -> Result<(), TableError> {
         self.len_bytes += record.len() as u64;
         self.end.put_bytes(record);
-        if self.end.len() >= BLOCK_LEN_BYTES { self.flush(blocks) } else { Ok(()) }
+        if self.end.len() >= BLOCK_LEN_BYTES {
+            self.flush(blocks)?;
+            // A buffer that grows step by step would copy all records once more.
+            self.end.reserve(BLOCK_LEN_BYTES + BLOCK_LEN_BYTES / 2);
+        }
+        Ok(())
     }
 
     /// Frees the memory of the last records.
     pub fn flush(&mut self, blocks: &mut Blocks) -> Result<(), TableError> {
-        if self.end.is_empty() {
+        let block = std::mem::take(&mut self.end);
+        if block.is_empty() {
             return Ok(());
         }
         let mut batch = Batch::new();
         let key = Bytes::copy_from_slice(&blocks.count.to_be_bytes());
-        batch.put(BLOCKS, key, std::mem::take(&mut self.end).into());
+        batch.put(BLOCKS, key, block.into());
         blocks.tables.commit(batch)?;
 
         self.blocks.push(blocks.count);

@@ -86,7 +86,10 @@ def run_measured(*command):
 
 
 def show(name, start, command_mib, server):
-    print(f"| {name} | {time.monotonic() - start:.1f} | {command_mib} | {peak_mib(server)} |")
+    """Prints a row of the table, and returns its seconds."""
+    took_s = time.monotonic() - start
+    print(f"| {name} | {took_s:.1f} | {command_mib} | {peak_mib(server)} |", flush=True)
+    return took_s
 
 
 def restore_backup(quorate, keyspace):
@@ -94,10 +97,11 @@ def restore_backup(quorate, keyspace):
         node = cluster.nodes[0]
         start = time.monotonic()
         line = f"backup restore {keyspace} --as restored --from {keyspace}-backup --endpoints {node.endpoint}"
-        show(f"backup restore {keyspace}", start, run_measured(quorate, *line.split()), node.request("pid"))
+        return show(f"backup restore {keyspace}", start, run_measured(quorate, *line.split()), node.request("pid"))
 
 
 def restore_redis(quorate, keys):
+    """Returns how many times as long as Valkey the restore of a backup takes."""
     with one_node(quorate) as cluster:
         node = cluster.nodes[0]
         writer, _, source = start_valkey(cluster, "--dbfilename", "large.rdb")
@@ -107,13 +111,13 @@ def restore_redis(quorate, keys):
         writer.kill()
         start = time.monotonic()
         reader, _, _ = start_valkey(cluster, "--dbfilename", "large.rdb")
-        show("Valkey loads its dump", start, "", reader.pid)
+        valkey_s = show("Valkey loads its dump", start, "", reader.pid)
         reader.kill()
         start = time.monotonic()
         command_mib = run_measured(quorate, "import", "large.rdb", "--to", f"127.0.0.1:{node.redis_port}")
         show("import", start, command_mib, node.request("pid"))
         cluster.run("backup", "enable", Path("data-backup").resolve())
-    restore_backup(quorate, "data")
+    return restore_backup(quorate, "data") / valkey_s
 
 
 def restore_etcd(quorate, keys):
@@ -139,5 +143,6 @@ def imports(quorate, keys):
 
 def restores(quorate, keys):
     print(f"| {keys * VALUE_BYTES / 1e9} GB, one node | seconds | command, MiB | server, MiB |\n|---|---:|---:|---:|")
-    restore_redis(quorate, keys)
+    ratio = restore_redis(quorate, keys)
     restore_etcd(quorate, keys)
+    print(f"\nThe restore of Redis data takes {ratio:.1f} times as long as Valkey needs for its dump.")

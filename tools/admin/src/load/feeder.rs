@@ -157,13 +157,15 @@ impl<'a> Feeder<'a> {
 
     /// Returns why the attempt must end, if so.
     pub async fn request(&self, feed: Feed) -> Result<Option<Stop>, Failure> {
-        let can_repeat = match &feed {
-            Feed::Values(values) => values.effects.is_empty(),
-            Feed::Pairs(_) => false,
-            _ => true,
+        let (can_repeat, len_bytes) = match &feed {
+            Feed::Values(values) => (values.effects.is_empty(), values.len_bytes()),
+            Feed::Pairs(_) => (false, 0),
+            _ => (true, 0),
         };
         let epoch = self.sent.hold().epoch.expect("an attempt has begun");
-        let body = Bytes::from(FeedRequest { token: self.token, epoch, feed }.encoded());
+        let mut body = Vec::with_capacity(len_bytes);
+        FeedRequest { token: self.token, epoch, feed }.encode(&mut body);
+        let body = Bytes::from(body);
         let attempt =
             async || match post(self.api, &self.path(), body.clone(), TIMEOUT, can_repeat).await {
                 Err(Failure::OutcomeUnknown(_)) => {
