@@ -12,6 +12,7 @@
 use crate::hash_seed::random_hash_seed;
 use crate::temporary_file::TemporaryFile;
 use quorate_redis_data::transfer::{Counts, Obstacle, Pass, Target, TransferResponse, Values};
+use quorate_redis_data::value::Value;
 use quorate_redis_data::{
     Change, DATABASES_DEFAULT, Dataset, Effect, LocalExport, RequestLimit, SlicesHash, UnixMs,
 };
@@ -44,6 +45,8 @@ pub struct ValueFile {
     pub libraries: BTreeSet<Bytes>,
     /// By database, what some keyspaces cannot hold: the number of such keys, and the first one.
     pub incompatible_keys: BTreeMap<(u16, Obstacle), (u64, Bytes)>,
+    /// The earliest deadline of a field in a hash.
+    first_field_deadline_ms: i64,
 }
 
 /// Where the pages of a part are in the file.
@@ -78,6 +81,12 @@ pub(crate) fn load(dataset: &mut Dataset, values: &Values) -> Result<(), ValueFi
     }
 }
 
+/// `i64::MAX` if the value has no field that expires.
+fn first_field_deadline_ms(value: Value<'_>) -> i64 {
+    let Value::Hash(hash) = value else { return i64::MAX };
+    hash.first_expiry_ms().unwrap_or(i64::MAX)
+}
+
 /// All methods fail with a [`ValueFileError`].
 impl ValueFile {
     pub fn new() -> Result<ValueFile, ValueFileError> {
@@ -91,6 +100,7 @@ impl ValueFile {
             unwanted: 0,
             libraries: BTreeSet::new(),
             incompatible_keys: BTreeMap::new(),
+            first_field_deadline_ms: i64::MAX,
         })
     }
 
@@ -144,6 +154,8 @@ impl ValueFile {
         for (database, weight) in (0..).zip(&mut weights) {
             for held in part.entries(database, BEFORE_ALL) {
                 *weight += (1 + held.key.len() + held.value.memory_bytes()) as u128;
+                self.first_field_deadline_ms =
+                    self.first_field_deadline_ms.min(first_field_deadline_ms(held.value));
                 for obstacle in STRICT_TARGETS
                     .iter()
                     .filter_map(|target| part.obstacle(*target, database, held))
@@ -201,6 +213,36 @@ impl ValueFile {
     /// Loads each part as a shard does, and compares it.
     pub fn datasets(&self) -> impl Iterator<Item = Result<Dataset, ValueFileError>> {
         self.parts.iter().map(|part| self.load_part(part))
+    }
+
+    /// The same data without the fields of hashes that expire before `cutoff`. If there are any,
+    /// all parts are written again. A hash without another field counts as expired.
+    pub fn without_expired_fields(self, cutoff: UnixMs) -> Result<ValueFile, ValueFileError> {
+        if self.first_field_deadline_ms >= cutoff.0 {
+            return Ok(self);
+        }
+
+        let mut file = ValueFile::new()?;
+        for part in self.datasets() {
+            let mut part = part?;
+            for database in 0..part.databases() {
+                let due: Vec<Bytes> = part
+                    .entries(database, BEFORE_ALL)
+                    .filter(|held| first_field_deadline_ms(held.value) < cutoff.0)
+                    .map(|held| Bytes::copy_from_slice(held.key))
+                    .collect();
+                for key in due {
+                    let change =
+                        Change::ExpireFields { key, now_ms: cutoff.0, count_max: usize::MAX };
+                    part.apply(&Effect { database, change });
+                }
+            }
+            file.add(part, BEFORE_ALL, &|_, _| true)?;
+        }
+
+        file.expired = self.expired + (self.counts.total() - file.counts.total());
+        file.unwanted = self.unwanted;
+        Ok(file)
     }
 
     fn load_part(&self, part: &Part) -> Result<Dataset, ValueFileError> {

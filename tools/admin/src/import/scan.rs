@@ -1,7 +1,8 @@
 //! Reads a Redis that accepts no replica, as most managed ones, with `SCAN` and `DUMP`.
 //!
 //! A scan shows no single moment. So the source is scanned twice, and the destination is compared
-//! with the second scan.
+//! with the second scan. Data expires meanwhile, although nobody writes. So both scans lose the
+//! fields that have expired by the end of the second one, and that one may lack expired keys.
 
 use super::Args;
 use super::primary::{Primary, Servers};
@@ -10,12 +11,13 @@ use crate::load::memory::{FIRST_PAGE_KEYS, Memory, next_page_keys};
 use crate::load::redis_port::info_field;
 use crate::load::{failed, now};
 use bytes::Bytes;
-use quorate_backup::DumpReader;
+use quorate_backup::{DumpReader, ValueFile};
 use quorate_command::failure::Failure;
 use quorate_command::output::{progress_line, text};
 use quorate_redis_client::RedisLink;
-use quorate_redis_data::key_digest;
 use quorate_redis_data::rdb::{self, Item, Key, Reader};
+use quorate_redis_data::transfer::Check;
+use quorate_redis_data::{DATABASES_DEFAULT, UnixMs, key_digest};
 use quorate_resp::Reply;
 use std::collections::BTreeSet;
 
@@ -26,6 +28,8 @@ const VALUE_LEN_MAX_BYTES: usize = 1 << 30;
 const SOURCE_DATABASES_MAX: u16 = 1024;
 /// About how much memory a digest needs in [`Scan::seen`].
 const SEEN_KEY_BYTES: u64 = 32;
+/// The deadline of a key is calculated from its time to live, so it can be this much too late.
+const DEADLINE_ERROR_MS: i64 = 2_000;
 
 /// One reading of all primaries.
 struct Scan {
@@ -35,10 +39,12 @@ struct Scan {
     /// How many values the next request reads.
     page_keys: usize,
     memory: Memory,
+    /// The latest clock of a primary at the end of its scan.
+    source_time: UnixMs,
 }
 
 /// # Errors
-/// Also if keys without a time to live have come or gone between the scans.
+/// Also if keys have come or gone between the scans, unless they have expired.
 pub(super) async fn twice(
     args: &Args,
     servers: &Servers<'_>,
@@ -51,6 +57,7 @@ pub(super) async fn twice(
             seen: BTreeSet::new(),
             page_keys: FIRST_PAGE_KEYS,
             memory: Memory::measure(),
+            source_time: UnixMs(i64::MIN),
         };
         for primary in primaries {
             let mut link = servers
@@ -61,16 +68,46 @@ pub(super) async fn twice(
                 .await
                 .map_err(|error| primary.failure(&error))?;
         }
-        Dump::of(scan.reader, args.options.skip_unsupported)
+        Ok::<_, Failure>(scan)
     };
-    let first = scan().await?;
-    let second = scan().await?;
-    if !first.file.counts.lasting().eq(second.file.counts.lasting()) {
+    let dump_of = |reader| Dump::of(reader, args.options.skip_unsupported);
+
+    let mut first = dump_of(scan().await?.reader)?;
+    let Scan { reader, seen, source_time, .. } = scan().await?;
+    let ended = now();
+    let mut second = dump_of(reader)?;
+
+    first.file = first.file.without_expired_fields(source_time).map_err(failed)?;
+    second.file = second.file.without_expired_fields(source_time).map_err(failed)?;
+    if !first.file.counts.lasting().eq(second.file.counts.lasting())
+        || has_deleted_key(&first.file, &seen, ended)?
+    {
         return Err(Failure::new(
             "nothing was imported: the source has changed during the scan. Stop its writers, and try again",
         ));
     }
     Ok((first, second))
+}
+
+/// Whether the second scan, which has `seen` keys until `ended`, lacks one that has not expired.
+/// No check would find it.
+fn has_deleted_key(
+    first: &ValueFile,
+    seen: &BTreeSet<u128>,
+    ended: UnixMs,
+) -> Result<bool, Failure> {
+    let is_deleted = |check: &Check| {
+        let deadline_ms = check.summary.and_then(|summary| summary.left_ms);
+        check.database < DATABASES_DEFAULT
+            && deadline_ms.is_none_or(|at_ms| at_ms > ended.0 + DEADLINE_ERROR_MS)
+            && !seen.contains(&key_digest(&check.key, check.database.into()))
+    };
+    for page in first.checks() {
+        if page.map_err(failed)?.checks.iter().any(is_deleted) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn unexpected(command: &str, reply: &Reply) -> Failure {
@@ -115,6 +152,10 @@ async fn scan_server(
         }
         scan_database(link, database.into(), scan).await?;
     }
+
+    // Fields expire by the clock of the server. Some proxies do not tell it.
+    let time = link.send_request(&[b"TIME"]).await.map_err(failed)?;
+    scan.source_time = scan.source_time.max(time_in(&time).unwrap_or_else(now));
     Ok(())
 }
 
@@ -179,6 +220,14 @@ async fn read_values(
     Ok(())
 }
 
+/// The time in a reply to `TIME`, rounded up.
+fn time_in(reply: &Reply) -> Option<UnixMs> {
+    let Reply::Array(parts) = reply else { return None };
+    let [Reply::Bulk(seconds), Reply::Bulk(micros)] = &parts[..] else { return None };
+    let number = |text: &[u8]| str::from_utf8(text).ok()?.parse::<u32>().ok().map(i64::from);
+    Some(UnixMs(number(seconds)? * 1000 + number(micros)? / 1000 + 1))
+}
+
 /// The next cursor and the keys in a reply to `SCAN`.
 fn page_of(reply: &Reply) -> Option<(Bytes, Vec<Bytes>)> {
     let Reply::Array(parts) = reply else { return None };
@@ -204,4 +253,64 @@ fn add(
         reader.add(item).map_err(failed)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Bytes, UnixMs, ValueFile, has_deleted_key, key_digest};
+    use quorate_backup::Mirror;
+
+    const ENDED: UnixMs = UnixMs(10_000);
+
+    /// The result of a scan of a server that has executed these comma-separated commands.
+    fn scanned(commands: &str) -> ValueFile {
+        let mut server = Mirror::default();
+        for line in commands.split(", ") {
+            let words = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
+            server.execute(0, words, UnixMs(0)).unwrap();
+        }
+        let mut file = ValueFile::new().unwrap();
+        file.add(server.dataset, UnixMs(0), &|_, _| true).unwrap();
+        file.without_expired_fields(ENDED).unwrap()
+    }
+
+    #[test]
+    fn scans_may_differ_only_in_fields_that_have_expired() {
+        let first = scanned(
+            "HSET h a 1 b 2 c 3, HPEXPIREAT h 9999 FIELDS 1 a, HPEXPIREAT h 10000 FIELDS 1 b, \
+             HSET gone a 1, HPEXPIREAT gone 5 FIELDS 1 a",
+        );
+        assert_eq!((first.counts.total(), first.expired), (1, 1));
+
+        let copy = Mirror::of(&first).unwrap().dataset;
+        for (second, is_equal) in [
+            ("HSET h b 2 c 3, HPEXPIREAT h 10000 FIELDS 1 b", true),
+            (
+                "HSET h a 1 b 2 c 3, HPEXPIREAT h 9999 FIELDS 1 a, HPEXPIREAT h 10000 FIELDS 1 b",
+                true,
+            ),
+            ("HSET h a 1 b 2 c 3, HPEXPIREAT h 10000 FIELDS 1 b", false),
+            ("HSET h b 2 c 4, HPEXPIREAT h 10000 FIELDS 1 b", false),
+            ("HSET h c 3", false),
+        ] {
+            let checks = scanned(second).checks().next().unwrap().unwrap().checks;
+            assert_eq!(copy.passes(&checks[0]), is_equal, "{second}");
+        }
+    }
+
+    #[test]
+    fn the_second_scan_may_lack_only_keys_that_have_expired() {
+        let seen = [key_digest(b"kept", 0)].into();
+        for (first, is_deleted) in [
+            ("SET kept 1, SET session 1 PXAT 9000", false),
+            ("SET kept 1, SET session 1 PXAT 60000", true),
+            ("SET other 1", true),
+        ] {
+            assert_eq!(
+                has_deleted_key(&scanned(first), &seen, ENDED).unwrap(),
+                is_deleted,
+                "{first}"
+            );
+        }
+    }
 }
