@@ -144,17 +144,17 @@ fn verifier(
             algorithms: provider.signature_verification_algorithms,
         }));
     }
-    let authorities = match &options.trusted_ca {
-        Some(path) => pem::authorities(path)?,
-        None => pem::system_authorities()?,
+    let (authorities, trusted) = if let Some(path) = &options.trusted_ca {
+        (pem::authorities(path)?, pem::certificates(path)?)
+    } else {
+        let further = pem::certificates_in(options.further_authorities.as_deref())?;
+        (pem::system_authorities(&further)?, further)
     };
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(authorities), provider)
         .with_crls(pem::revocations(options.crl.as_deref())?)
         .allow_unknown_revocation_status()
         .build()
         .map_err(TlsError::Verifier)?;
-    let trusted =
-        options.trusted_ca.as_deref().map(pem::certificates).transpose()?.unwrap_or_default();
     Ok(Arc::new(OrTrusted::<dyn ServerCertVerifier>::new(trusted, verifier)))
 }
 

@@ -21,6 +21,9 @@ pub struct TlsOptions {
     /// Trusted certificate authorities in PEM format. With them, a server requires client
     /// certificates.
     pub trusted_ca: Option<PathBuf>,
+    /// Certificate authorities as PEM text. Without `trusted_ca`, a client trusts them besides
+    /// those of the system.
+    pub further_authorities: Option<String>,
     /// Certificate revocation lists, in PEM or DER format. An authority without a list has revoked
     /// nothing.
     pub crl: Option<PathBuf>,

@@ -28,11 +28,13 @@ pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     Ok(store)
 }
 
-/// The authorities that this machine trusts.
-pub(crate) fn system_authorities() -> Result<RootCertStore, TlsError> {
+/// The authorities that this machine trusts, and `further` ones.
+pub(crate) fn system_authorities(
+    further: &[CertificateDer<'static>],
+) -> Result<RootCertStore, TlsError> {
     let mut store = RootCertStore::empty();
-    let (added, _) =
-        store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let of_system = rustls_native_certs::load_native_certs().certs;
+    let (added, _) = store.add_parsable_certificates(of_system.iter().chain(further).cloned());
     if added == 0 { Err(TlsError::NoAuthority) } else { Ok(store) }
 }
 
@@ -51,6 +53,14 @@ pub(crate) fn revocations(
 
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     all(path, &read(path)?, "certificate")
+}
+
+/// The certificates in a text; none without one.
+pub(crate) fn certificates_in(
+    text: Option<&str>,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let Some(text) = text else { return Ok(Vec::new()) };
+    all(Path::new("the list of certificate authorities"), text.as_bytes(), "certificate")
 }
 
 /// All objects of one kind; at least one.

@@ -8,7 +8,9 @@ use crate::request::{parse, unavailable};
 use axum::extract::Request;
 use http::StatusCode;
 use quorate_archive::ObjectError;
-use quorate_archive::driver::{Bucket, BucketError, Destination, Retention, Settings};
+use quorate_archive::driver::{
+    AUTHORITIES_LEN_MAX_BYTES, Bucket, BucketError, Destination, Retention, Settings,
+};
 use quorate_driver::{AuditEvent, AuditKind, RequestOptions, audit_name};
 use quorate_front_end::audit;
 use quorate_front_end::gate::Caller;
@@ -27,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::Arc;
 
-const SETTINGS_LEN_MAX_BYTES: usize = 8 << 10;
+const SETTINGS_LEN_MAX_BYTES: usize = AUTHORITIES_LEN_MAX_BYTES + (12 << 10);
 /// With less, objects would be deleted while a restore reads them.
 const KEEP_MIN_S: u32 = 30;
 /// The maximum number of kept snapshots of a keyspace without a leader. Each manifest lists them.
@@ -130,8 +132,8 @@ pub(super) async fn respond(
         Action::DisableBackup => store(server, &caller, None).await?,
         Action::GetBackupManifest => {
             let bucket = bucket(server)?;
-            bucket.check_claim().await.map_err(|error| failed(&error))?;
-            let listing = bucket.read_manifests().await.map_err(|error| failed(&error))?;
+            bucket.check_claim().await.map_err(|error| unread(&error))?;
+            let listing = bucket.read_manifests().await.map_err(|error| unread(&error))?;
             response(
                 StatusCode::OK,
                 BINARY,
@@ -274,8 +276,7 @@ fn bucket(server: &Server) -> Result<Arc<Bucket>, Response> {
 /// The body is an optional content. It is absent if the object is missing, and empty if it is
 /// damaged.
 async fn object(server: &Server, caller: &Caller, name: &str) -> Result<Response, Response> {
-    let content = match bucket(server)?.get(name).await {
-        Err(ObjectError::Unreachable(text)) => return Err(json_error(ErrorCode::Conflict, &text)),
+    let content = match bucket(server)?.get(name).await.map_err(|error| unread(&error))? {
         Err(ObjectError::Missing) => None,
         content => Some(content.unwrap_or_default()),
     };
@@ -290,6 +291,15 @@ async fn object(server: &Server, caller: &Caller, name: &str) -> Result<Response
         });
     }
     Ok(response(StatusCode::OK, BINARY, Bytes::from(content.encoded())))
+}
+
+/// After `unavailable`, a command tries another node, and waits.
+fn unread(error: &BucketError) -> Response {
+    if error.is_temporary() {
+        json_error(ErrorCode::Unavailable, &error.to_string())
+    } else {
+        failed(error)
+    }
 }
 
 fn failed(error: &BucketError) -> Response {

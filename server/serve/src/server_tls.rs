@@ -265,6 +265,7 @@ impl Port<'_> {
             identity: Some(identity),
             dialing_identity: None,
             trusted_ca: trusted_ca.map(Path::to_owned),
+            further_authorities: None,
             crl: crl.map(Path::to_owned),
             client_cert_auth: *client_cert_auth,
             allowed: allowed.clone(),

@@ -6,4 +6,5 @@ pub(crate) mod history;
 pub(crate) mod load;
 pub(crate) mod process;
 pub(crate) mod redis;
+pub(crate) mod s3;
 pub(crate) mod web;

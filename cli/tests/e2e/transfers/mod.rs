@@ -1,6 +1,7 @@
 //! Data enters and leaves a cluster: backups, undos, imports and other jobs.
 
 pub(crate) mod backups;
+pub(crate) mod buckets;
 pub(crate) mod differences;
 pub(crate) mod imports;
 pub(crate) mod jobs;

@@ -176,7 +176,9 @@ impl ValueFile {
     fn write(&self, part: &mut Dataset) -> io::Result<Vec<Range<u64>>> {
         let mut export = LocalExport::begin(part);
         let mut pages = Vec::new();
-        while let Some(values) = export.read(part, Pass::CopyChecked).expect("the part does not change") {
+        while let Some(values) =
+            export.read(part, Pass::CopyChecked).expect("the part does not change")
+        {
             let mut page = Vec::with_capacity(values.len_bytes());
             values.encode(&mut page);
             pages.push(self.file.append(page.into())?);

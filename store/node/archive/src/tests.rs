@@ -369,9 +369,9 @@ async fn a_path_belongs_to_one_cluster_and_one_key() {
     }
     bucket.delete("shards/1/02").await.unwrap();
     for (name, is_kept) in names.into_iter().zip([false, true, true]) {
-        assert_eq!(bucket.get(name).await.is_ok(), is_kept, "{name}");
+        assert_eq!(bucket.get(name).await.unwrap().is_ok(), is_kept, "{name}");
     }
-    assert_eq!(bucket.get("../new/cluster").await, Err(ObjectError::Missing));
+    assert_eq!(bucket.get("../new/cluster").await, Ok(Err(ObjectError::Missing)));
 
     let rotated = Destination { old_keys: vec!["a".repeat(32)], ..with(Some("b")) };
     assert_eq!(Bucket::claim(&rotated, "one", Retention::DEFAULT).await, Ok(id));
@@ -382,8 +382,8 @@ async fn a_path_belongs_to_one_cluster_and_one_key() {
         Err(BucketError::RetiredKey(url.clone()))
     );
     assert_eq!(
-        Bucket::open(&with(Some("b"))).await.unwrap().get(names[1]).await.unwrap(),
-        "content"
+        Bucket::open(&with(Some("b"))).await.unwrap().get(names[1]).await,
+        Ok(Ok("content".into()))
     );
 }
 

@@ -7,7 +7,7 @@ use crate::load::report::Report;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use indicatif::ProgressBar;
-use quorate_archive::driver::{Bucket, Destination};
+use quorate_archive::driver::{Bucket, BucketError, Destination};
 use quorate_archive::{
     ArchivedKeyspace, Branch, Listing, Manifest, MemoryLimits, ObjectError, ReadError, Reader,
     Restored, Source,
@@ -101,10 +101,12 @@ impl<'a> Archive<'a> {
         destination: Option<Destination>,
         branch: Option<&'a str>,
     ) -> Result<Archive<'a>, Failure> {
+        let progress = progress_line("{msg} [{bar:30}] {bytes}");
         let (bucket, info) = match destination {
             None => (None, context.runtime.block_on(context.api.get::<BackupInfo>("/v1/backup"))?),
             Some(from) => {
-                let bucket = context.runtime.block_on(Bucket::open(&from)).map_err(failed)?;
+                let open = async || Bucket::open(&from).await.map_err(unread);
+                let bucket = context.runtime.block_on(context.patience.repeat(&progress, open))?;
                 let url = Some(from.url);
                 let encrypted = from.key.is_some();
                 let none = BackupInfo { unix_ms: moment::now(), ..BackupInfo::default() };
@@ -120,7 +122,6 @@ impl<'a> Archive<'a> {
         let scratch = TempDir::with_prefix("quorate-restore-")?;
         let engine = DiskEngine::new(&scratch.path().join("tables"), TableOptions::default())
             .map_err(failed)?;
-        let progress = progress_line("{msg} [{bar:30}] {bytes}");
         let mut archive = Archive {
             context,
             bucket,
@@ -151,14 +152,12 @@ impl<'a> Archive<'a> {
     }
 
     pub fn refresh(&mut self) -> Result<(), Failure> {
-        let Context { runtime, api, .. } = self.context;
-        let branch = match &self.bucket {
-            Some(bucket) => {
-                choose(&runtime.block_on(bucket.read_manifests()).map_err(failed)?, self.branch)?
-            }
-            None => decode_whole(runtime.block_on(api.get_bytes("/v1/backup/manifest"))?)
-                .map_err(failed)?,
+        let Context { runtime, api, patience, .. } = self.context;
+        let read = async || match &self.bucket {
+            Some(bucket) => choose(&bucket.read_manifests().await.map_err(unread)?, self.branch),
+            None => decode_whole(api.get_bytes("/v1/backup/manifest").await?).map_err(failed),
         };
+        let branch = runtime.block_on(patience.repeat(&self.progress, read))?;
         self.fork = branch.fork();
         self.notifications = branch.notifications;
         self.damaged_manifests = branch.damaged;
@@ -417,15 +416,15 @@ impl<'a> Archive<'a> {
     }
 
     async fn get(&self, name: String) -> Result<Bytes, ObjectError> {
-        if let Some(bucket) = &self.bucket {
-            return bucket.get(&name).await;
-        }
-        let path = format!("/v1/backup/objects/{name}");
-        let body = crate::api::repeated(async || self.context.api.get_bytes(&path).await).await;
-        let content = body.and_then(|body| decode_whole::<Option<Bytes>>(body).map_err(failed));
-        content
-            .map_err(|failure| ObjectError::Unreachable(failure.to_string()))?
-            .ok_or(ObjectError::Missing)
+        let read = async || {
+            if let Some(bucket) = &self.bucket {
+                return bucket.get(&name).await.map_err(unread);
+            }
+            let body = self.context.api.get_bytes(&format!("/v1/backup/objects/{name}")).await?;
+            Ok(decode_whole::<Option<Bytes>>(body).map_err(failed)?.ok_or(ObjectError::Missing))
+        };
+        let content = self.context.patience.repeat(&self.progress, read).await;
+        content.map_err(|failure| ObjectError::Unreachable(failure.to_string()))?
     }
 }
 
@@ -465,6 +464,11 @@ fn choose(listing: &Listing, wanted: Option<&str>) -> Result<Branch, Failure> {
         );
     }
     Err(Failure::new(text))
+}
+
+/// [`Failure::Unreachable`] if it is worth waiting.
+fn unread(error: BucketError) -> Failure {
+    if error.is_temporary() { Failure::Unreachable(error.to_string()) } else { failed(error) }
 }
 
 fn unwritten(error: impl std::fmt::Display) -> TableError {

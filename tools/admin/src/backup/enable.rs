@@ -1,9 +1,10 @@
 //! `quorate backup enable` and `disable`.
 
 use super::archive::{Archive, POLL_INTERVAL};
-use super::options::{Access, Context, read_key};
+use super::options::{Access, Context, read_trimmed};
 use super::status;
 use crate::api::repeated;
+use quorate_archive::driver::{AUTHORITIES_LEN_MAX_BYTES, Destination, Environment};
 use quorate_command::args::duration;
 use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
@@ -25,7 +26,7 @@ const REPORT_TIME: Duration = Duration::from_secs(3);
   quorate backup enable s3://backups/production --s3-endpoint https://s3.example.com --encryption-key-file backup.key
   quorate backup enable /mnt/backups
 
-All nodes must see the same directory. If AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are set here, the cluster stores them. Otherwise, each node uses its own environment, or the role of its instance or pod. Keep a copy of the key outside of the cluster.
+All nodes must see the same directory. The cluster stores the access key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or in ~/.aws/credentials for AWS_PROFILE, unless it is temporary. Otherwise, each node uses its own environment, or the role of its instance or pod. Keep a copy of the key outside of the cluster.
 
 Each call needs the key and the credentials again, and takes new snapshots.")]
 pub(crate) struct Args {
@@ -41,6 +42,9 @@ pub(crate) struct Args {
     /// Do not wait for the first snapshots
     #[arg(long)]
     no_wait: bool,
+    /// Store no access key of this machine: each node uses its own environment or role
+    #[arg(long)]
+    node_credentials: bool,
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
@@ -56,8 +60,11 @@ impl Args {
         let Context { runtime, api, .. } = context;
         let begun: BackupInfo = runtime.block_on(api.get("/v1/backup"))?;
         let mut destination = self.access.destination(&self.url)?;
+        if destination.url.starts_with("s3://") {
+            self.prepare_for_nodes(&mut destination)?;
+        }
         if let Some(file) = self.old_encryption_key_file.as_deref() {
-            destination.old_keys.push(read_key(file)?);
+            destination.old_keys.push(read_trimmed(file)?);
         }
         if destination.key.as_ref().is_some_and(|key| destination.old_keys.contains(key)) {
             return Err(Failure::Usage(
@@ -108,6 +115,32 @@ impl Args {
         }
 
         status::print(context, &archive, &[])
+    }
+
+    /// Adds the access key of this machine, and leaves out what the cluster cannot store.
+    fn prepare_for_nodes(&self, destination: &mut Destination) -> Result<(), Failure> {
+        // Such a file usually has all authorities of the system.
+        if destination.authorities.take_if(|text| text.len() > AUTHORITIES_LEN_MAX_BYTES).is_some()
+        {
+            eprintln!(
+                "warning: the cluster stores at most {} KiB of certificate authorities, so each node uses its own. Name a smaller file with --s3-cacert",
+                AUTHORITIES_LEN_MAX_BYTES >> 10
+            );
+        }
+        if self.node_credentials {
+            return Ok(());
+        }
+
+        let found = Environment::of_process().credentials.map_err(|reason| {
+            Failure::new(format!("{reason}. If the nodes have their own, use --node-credentials"))
+        })?;
+        // Temporary credentials would expire on the nodes.
+        if let Some(lasting) = found.filter(|found| found.session_token.is_none()) {
+            eprintln!("the cluster gets the access key {}", lasting.access_key_id);
+            destination.access_key_id = Some(lasting.access_key_id);
+            destination.secret_access_key = Some(lasting.secret_access_key);
+        }
+        Ok(())
     }
 }
 

@@ -6,6 +6,7 @@ mod keys;
 mod log;
 mod moment;
 mod options;
+mod patience;
 mod restore;
 mod restore_cluster;
 mod status;
@@ -46,9 +47,13 @@ enum Command {
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
         match self.command {
-            Command::Enable(call) => call.args.run(&Context::new(&call.connection, call.json)?),
+            Command::Enable(call) => {
+                call.args.run(&Context::impatient(&call.connection, call.json)?)
+            }
             Command::Disable(call) => call.args.run(&Context::new(&call.connection, call.json)?),
-            Command::Status(call) => call.args.run(&Context::new(&call.connection, call.json)?),
+            Command::Status(call) => {
+                call.args.run(&Context::impatient(&call.connection, call.json)?)
+            }
             Command::Log(call) => call.args.run(&Context::new(&call.connection, call.json)?),
             Command::Restore(call) => call.args.run(&Context::new(&call.connection, call.json)?),
             Command::RestoreCluster(args) => args.run(),

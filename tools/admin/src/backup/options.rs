@@ -1,8 +1,9 @@
 //! What all commands of `quorate backup` share.
 
+use super::patience::Patience;
 use crate::api::Api;
 pub(super) use crate::load::failed;
-use quorate_archive::driver::Destination;
+use quorate_archive::driver::{Destination, Environment};
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
@@ -14,12 +15,18 @@ pub(super) struct Context {
     pub runtime: Runtime,
     pub api: Api,
     pub json: bool,
+    pub patience: Patience,
 }
 
 impl Context {
     pub fn new(connection: &ConnectionArgs, json: bool) -> Result<Context, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Context { runtime, api: Api::new(connection)?, json })
+        Ok(Context { runtime, api: Api::new(connection)?, json, patience: Patience::for_outages() })
+    }
+
+    /// For a command that does not wait for the bucket.
+    pub fn impatient(connection: &ConnectionArgs, json: bool) -> Result<Context, Failure> {
+        Ok(Context { patience: Patience::none(), ..Context::new(connection, json)? })
     }
 
     pub fn print(&self, text: &str, json: &serde_json::Value) -> Result<(), Failure> {
@@ -56,17 +63,21 @@ pub(super) struct Access {
     /// Region of the bucket [default: $AWS_REGION, or us-east-1]
     #[arg(long, value_name = "NAME")]
     s3_region: Option<String>,
+    /// File with private certificate authorities of the S3 server [default: $AWS_CA_BUNDLE]
+    #[arg(long, value_name = "FILE")]
+    s3_cacert: Option<PathBuf>,
 }
 
-pub(super) fn read_key(path: &Path) -> Result<String, Failure> {
+pub(super) fn read_trimmed(path: &Path) -> Result<String, Failure> {
     let text = std::fs::read_to_string(path)
         .map_err(|source| Failure::File { path: path.to_owned(), source })?;
     Ok(text.trim().to_owned())
 }
 
 impl Access {
+    /// It has no credentials: a bucket finds those of its process.
     pub fn destination(&self, url: &str) -> Result<Destination, Failure> {
-        let key = self.key_file.as_deref().map(read_key).transpose()?;
+        let key = self.key_file.as_deref().map(read_trimmed).transpose()?;
         let url = url.strip_prefix("file://").unwrap_or(url);
         if !url.contains("://") {
             let mut path = PathBuf::new();
@@ -83,26 +94,16 @@ impl Access {
                 ..Destination::default()
             });
         }
-        let variable = |names: &[&str]| {
-            names.iter().find_map(|name| std::env::var(name).ok().filter(|text| !text.is_empty()))
-        };
-        // Temporary credentials would expire on the nodes.
-        let lasting =
-            |name| variable(&[name]).filter(|_| variable(&["AWS_SESSION_TOKEN"]).is_none());
+
+        let environment = Environment::of_process();
+        let ca_file = self.s3_cacert.clone().or(environment.ca_bundle);
         Ok(Destination {
             url: url.to_owned(),
-            endpoint: self
-                .s3_endpoint
-                .clone()
-                .or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"])),
-            region: self
-                .s3_region
-                .clone()
-                .or_else(|| variable(&["AWS_REGION", "AWS_DEFAULT_REGION"])),
-            access_key_id: lasting("AWS_ACCESS_KEY_ID"),
-            secret_access_key: lasting("AWS_SECRET_ACCESS_KEY"),
+            endpoint: self.s3_endpoint.clone().or(environment.endpoint),
+            region: self.s3_region.clone().or(environment.region),
+            authorities: ca_file.as_deref().map(read_trimmed).transpose()?,
             key,
-            old_keys: Vec::new(),
+            ..Destination::default()
         })
     }
 }
@@ -123,9 +124,12 @@ pub(super) struct Origin {
 impl Origin {
     /// `None` for the backup of the cluster.
     pub fn destination(&self) -> Result<Option<Destination>, Failure> {
-        let Access { key_file, s3_endpoint, s3_region } = &self.access;
+        let Access { key_file, s3_endpoint, s3_region, s3_cacert } = &self.access;
         if self.from.is_none()
-            && (key_file.is_some() || s3_endpoint.is_some() || s3_region.is_some())
+            && (key_file.is_some()
+                || s3_endpoint.is_some()
+                || s3_region.is_some()
+                || s3_cacert.is_some())
         {
             return Err(Failure::Usage(
                 "--encryption-key-file and --s3-* need --from: the cluster has its own settings"

@@ -60,7 +60,12 @@ pub enum BucketError {
     #[error("{0}")]
     Invalid(String),
     #[error("cannot access {url}: {reason}")]
-    Unreachable { url: String, reason: String },
+    Unreachable {
+        url: String,
+        reason: String,
+        /// The server is overloaded or does not respond, so a later call can succeed.
+        is_temporary: bool,
+    },
     #[error(
         "{0} has no backup: the object `cluster` is missing. A directory must be shared by all nodes"
     )]
@@ -89,6 +94,14 @@ pub enum BucketError {
     RetiredKey(String),
 }
 
+impl BucketError {
+    /// Whether the same call can succeed later.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, BucketError::Unreachable { is_temporary: true, .. })
+    }
+}
+
 impl Claim {
     /// `None` if `seal` has the wrong key.
     fn old_keys(&self, seal: &Seal) -> Option<Vec<String>> {
@@ -106,39 +119,17 @@ impl Bucket {
         let url = destination.url.trim_end_matches('/');
         let invalid =
             |reason: &dyn ToString| BucketError::Invalid(format!("{url}: {}", reason.to_string()));
-        let is_word = |text: &str| {
-            !text.is_empty()
-                && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
-        };
-        let is_url = |text: &str| {
-            // The client for S3 uses both parsers, and panics if one of them fails.
-            url::Url::parse(text).is_ok()
-                && text
-                    .parse::<http::Uri>()
-                    .is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")))
-        };
-
         if destination.key.as_ref().is_some_and(|key| key.len() < KEY_LEN_MIN) {
             return Err(invalid(
                 &"the key needs at least 32 characters: create one with `openssl rand -hex 32`",
             ));
-        } else if !destination.endpoint.as_deref().is_none_or(is_url) {
-            return Err(invalid(
-                &"the endpoint must be a valid URL: http:// or https://, a host, and a port up to 65535",
-            ));
-        } else if ![&destination.region, &destination.access_key_id]
-            .into_iter()
-            .flatten()
-            .all(|text| is_word(text))
-        {
-            return Err(invalid(&"the region or the access key has an invalid character"));
         }
 
         let (store, path): (Box<dyn ObjectStore>, &str) = match url
             .strip_prefix("s3://")
             .map(|rest| rest.split_once('/').unwrap_or((rest, "")))
         {
-            Some((bucket, path)) if is_word(bucket) => {
+            Some((bucket, path)) if s3::is_word(bucket) => {
                 (Box::new(s3::open(bucket, destination).map_err(|error| invalid(&error))?), path)
             }
             None if url.starts_with('/') => {
@@ -256,7 +247,8 @@ impl Bucket {
     async fn read_claim(&self) -> Result<Claim, BucketError> {
         match self.read_copy(CLAIMS[0]).await {
             Err(lost @ (BucketError::NoBackup(_) | BucketError::Damaged(_))) => {
-                self.read_copy(CLAIMS[1]).await.or(Err(lost))
+                let copy = self.read_copy(CLAIMS[1]).await;
+                copy.map_err(|error| if error.is_temporary() { error } else { lost })
             }
             read => read,
         }
@@ -311,11 +303,11 @@ impl Bucket {
     }
 
     /// `None` if the object is damaged.
-    fn unseal(&self, name: &str, object: &[u8]) -> Option<Bytes> {
-        let with_old_key = |key: &String| self.old_seal(key).open(name, object.to_vec());
-        self.seal
-            .open(name, object.to_vec())
-            .or_else(|| self.old_keys.iter().find_map(with_old_key))
+    fn unseal(&self, name: &str, object: Bytes) -> Option<Bytes> {
+        // A wrong key destroys the buffer. Without a second reference, it is not copied.
+        let spare = (!self.old_keys.is_empty()).then(|| object.clone());
+        let with_old_key = |key: &String| self.old_seal(key).open(name, spare.as_ref()?.to_vec());
+        self.seal.open(name, object.into()).or_else(|| self.old_keys.iter().find_map(with_old_key))
     }
 
     /// Checks that the destination still has this backup, with this key.
@@ -344,12 +336,13 @@ impl Bucket {
         &self,
         call: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, BucketError> {
-        let reason = match tokio::time::timeout(TIMEOUT, call).await {
+        let (is_temporary, text) = match tokio::time::timeout(TIMEOUT, call).await {
             Ok(Ok(done)) => return Ok(done),
-            Ok(Err(error)) => error.to_string().split_whitespace().collect::<Vec<_>>().join(" "),
-            Err(_) => "it does not respond".to_owned(),
+            Ok(Err(error)) => (s3::is_temporary(&error), error.to_string()),
+            Err(_) => (false, "it does not respond".to_owned()),
         };
-        Err(BucketError::Unreachable { url: self.url.clone(), reason })
+        let reason = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        Err(BucketError::Unreachable { url: self.url.clone(), reason, is_temporary })
     }
 
     async fn get_sealed(&self, name: &str) -> Result<Option<Bytes>, BucketError> {
@@ -362,13 +355,12 @@ impl Bucket {
         self.call(get).await
     }
 
-    /// The verified content of an object.
-    pub async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
-        let object = self
-            .get_sealed(name)
-            .await
-            .map_err(|error| ObjectError::Unreachable(error.to_string()))?;
-        self.unseal(name, &object.ok_or(ObjectError::Missing)?).ok_or(ObjectError::Damaged)
+    /// The verified content of an object, or that it is missing or damaged.
+    pub async fn get(&self, name: &str) -> Result<Result<Bytes, ObjectError>, BucketError> {
+        let Some(object) = self.get_sealed(name).await? else {
+            return Ok(Err(ObjectError::Missing));
+        };
+        Ok(self.unseal(name, object).ok_or(ObjectError::Damaged))
     }
 
     pub async fn exists(&self, name: &str) -> Result<bool, BucketError> {
@@ -434,7 +426,7 @@ impl Bucket {
             let mut objects = stream::iter(names.clone()).map(read).buffered(CONCURRENT_READS);
             while let Some((object, name)) = objects.next().await {
                 let Some(object) = object? else { continue };
-                match self.unseal(&name, &object).and_then(|content| decode_whole(content).ok()) {
+                match self.unseal(&name, object).and_then(|content| decode_whole(content).ok()) {
                     Some((header, manifest)) => manifests.push((name, header, manifest)),
                     None => damaged.push(name),
                 }

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// The usual maximum size of an object before compression.
 const OBJECT_LEN_BYTES: usize = 2 << 20;
+/// The limit of the stored [`Destination::authorities`]. Nodes read their settings often.
+pub const AUTHORITIES_LEN_MAX_BYTES: usize = 32 << 10;
 
 /// Where a backup is, and how to get access.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -13,11 +15,14 @@ const OBJECT_LEN_BYTES: usize = 2 << 20;
 pub struct Destination {
     /// `s3://BUCKET/PATH`, or the absolute path of a directory.
     pub url: String,
-    /// These four replace the usual variables of AWS in the environment of the process.
+    /// These four replace the usual variables and files of AWS in the environment of the process.
     pub endpoint: Option<String>,
     pub region: Option<String>,
     pub access_key_id: Option<String>,
     pub secret_access_key: Option<String>,
+    /// Private certificate authorities of the S3 server in PEM format, at most 32 KiB. They replace
+    /// `AWS_CA_BUNDLE`.
+    pub authorities: Option<String>,
     /// The secret that the objects are encrypted with.
     pub key: Option<String>,
     /// The secrets of older objects. To change the key of a backup, name its present one here.
