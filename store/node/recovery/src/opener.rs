@@ -324,7 +324,7 @@ impl Opener {
 
         let mut protocol = keyspace.protocol(&self.plan.leaderless);
         protocol.max_recent_bytes /= usize::from(keyspace.shard_count()); // for all shards
-        let hash_seed = HashSeed::of_keyspace(self.hash_secret, keyspace.id);
+        let hash_seed = self.hash_seed(keyspace);
         let options = ReplicaOptions {
             id,
             level: keyspace.level.name(),
@@ -367,6 +367,11 @@ impl Opener {
         self.group_of(keyspace, id, machine, log, now)
     }
 
+    /// New shards get the seed of those that they replace, so that a scan continues in them.
+    fn hash_seed(&self, keyspace: &Keyspace) -> HashSeed {
+        HashSeed::of_keyspace(self.hash_secret, keyspace.lineage())
+    }
+
     fn machine(
         &mut self,
         keyspace: &Keyspace,
@@ -389,7 +394,7 @@ impl Opener {
                     me: self.plan.me,
                     group: id,
                     databases: DATABASES_MAX,
-                    hash_seed: HashSeed::of_keyspace(self.hash_secret, keyspace.id),
+                    hash_seed: self.hash_seed(keyspace),
                     keyspace: keyspace.clone(),
                     sole_leader: sole_leader.clone(),
                     range_end: range_end.clone(),
