@@ -28,6 +28,7 @@ pub(crate) struct Blocking {
     command: Command,
     is_unblocked: bool,
     is_disconnected: bool,
+    has_resolved: bool,
     state: BlockingRound,
 }
 
@@ -54,8 +55,18 @@ impl Blocking {
             command,
             is_unblocked: false,
             is_disconnected: false,
+            has_resolved: false,
             state: BlockingRound::Begin,
         }
+    }
+
+    /// Whether [`Blocking::command`] has ids instead of the `$` of the client.
+    pub fn has_resolved(&self) -> bool {
+        self.has_resolved
+    }
+
+    pub fn command(&self) -> &Command {
+        &self.command
     }
 
     pub fn unblock(&mut self, context: &mut Context<'_>) {
@@ -97,6 +108,7 @@ impl Blocking {
             BlockingRound::LastEntries(transaction) => {
                 if let Reply::Array(entries) = ready!(transaction.advance(context))? {
                     self.command.read_after(&entries);
+                    self.has_resolved = true;
                 }
                 BlockingRound::Resolved
             }

@@ -82,7 +82,14 @@ impl Routing {
     #[must_use]
     pub fn needs_retry(&self, now: Time, request: &Request) -> bool {
         // A blocking command can wait until a job begins.
-        now.0 < self.fenced_until.load(Ordering::Relaxed) || request.waiting().is_some()
+        self.is_in_job(now) || request.waiting().is_some()
+    }
+
+    /// Whether a job may fence the keyspace now.
+    #[must_use]
+    #[inline]
+    pub fn is_in_job(&self, now: Time) -> bool {
+        now.0 < self.fenced_until.load(Ordering::Relaxed)
     }
 
     /// The shards that this node knows to exist.

@@ -12,11 +12,16 @@ use quorate_types::RequestFailure;
 pub struct Remainder {
     pub(crate) command: Command,
     /// The reply to the part that is done: a count, an array with a null for each element that is
-    /// left, or `OK`.
+    /// left, or `OK`. A null if nothing is done.
     pub(crate) partial: Reply,
 }
 
 impl Remainder {
+    /// Nothing is done, but the command has other arguments by now.
+    pub(crate) fn whole(command: Command) -> Remainder {
+        Remainder { command, partial: Reply::Null }
+    }
+
     /// Whether these outcomes of the parts of a write leave a remainder. None of them may be
     /// unknown.
     pub(crate) fn is_left(outcomes: &[Result<Reply, RequestFailure>]) -> bool {

@@ -13,8 +13,11 @@ use crate::interface::RoutedResponse;
 use crate::remainder::{Remainder, whole_reply};
 use quorate_redis_data::{Request, Response};
 use quorate_resp::Reply;
-use quorate_types::{LogIndex, RequestFailure, bug};
+use quorate_types::{LogIndex, RequestFailure, Time, bug};
 use std::time::Duration;
+
+/// A blocking command whose attempt takes this long was accepted, and has waited for data.
+const WAITED_MIN: Duration = Duration::from_secs(1);
 
 /// One request of a client, and what is known of its outcome.
 pub struct Retry {
@@ -25,6 +28,8 @@ pub struct Retry {
     /// first.
     partials: Vec<(usize, Reply)>,
     seen: LogIndex,
+    /// When its time limit began, and when it was last refused.
+    refused_at: Option<(Time, Time)>,
 }
 
 type Outcome = Result<RoutedResponse, RequestFailure>;
@@ -35,7 +40,28 @@ impl Retry {
 
     #[must_use]
     pub fn new(request: Request) -> Retry {
-        Retry { request, replies: Vec::new(), partials: Vec::new(), seen: LogIndex(0) }
+        Retry {
+            request,
+            replies: Vec::new(),
+            partials: Vec::new(),
+            seen: LogIndex(0),
+            refused_at: None,
+        }
+    }
+
+    /// Notes that a fence has refused an attempt. Returns whether the request has time for another
+    /// one: `timeout`, from its first refusal on.
+    ///
+    /// For a blocking command, that time does not run while a job is under way, and begins again
+    /// after the command has waited for data.
+    pub fn on_refused(&mut self, now: Time, timeout: Duration, is_in_job: bool) -> bool {
+        let (first, last) = self.refused_at.unwrap_or((now, now));
+        let has_waited = now.since(last) >= WAITED_MIN;
+        let begins_again = self.request.waiting().is_some() && (is_in_job || has_waited);
+        let first = if begins_again { now } else { first };
+
+        self.refused_at = Some((first, now));
+        now.since(first) < timeout
     }
 
     /// The request for the next attempt.
@@ -117,7 +143,7 @@ impl Retry {
                 unreachable!("it was a pipeline")
             };
             commands[sent[at]] = command;
-            self.partials.push((sent[at], partial));
+            self.partials.extend((partial != Reply::Null).then_some((sent[at], partial)));
         }
 
         // A shard can also leave commands after a long reply.
@@ -201,6 +227,31 @@ mod tests {
             retry.on_outcome(Ok(partly(&[Ok(3)]))),
             Some(Ok(partly(&[Ok(1), Ok(2), Ok(3), Ok(4)])))
         );
+    }
+
+    #[test]
+    fn a_blocking_command_outlasts_any_number_of_fences() {
+        let retry = |line: &'static str| {
+            let command = Command::parse(line.split(' ').map(Bytes::from).collect(), 0).unwrap();
+            Retry::new(Request::Commands(vec![command]))
+        };
+        let has_time = |retry: &mut Retry, now_ms: u64, is_in_job| {
+            retry.on_refused(Time::from_millis(now_ms), Duration::from_secs(5), is_in_job)
+        };
+        let outlasts = |retry: &mut Retry, from_ms: u64, is_in_job| {
+            (from_ms..from_ms + 10_000).step_by(100).all(|at_ms| has_time(retry, at_ms, is_in_job))
+        };
+
+        for line in ["BLPOP a 0", "XREAD BLOCK 60000 STREAMS a $"] {
+            let mut retry = retry(line);
+            assert!(outlasts(&mut retry, 0, true), "{line}");
+            assert!(
+                has_time(&mut retry, 50_000, false),
+                "{line}: this node learns of the job late"
+            );
+            assert!(!outlasts(&mut retry, 50_000, false), "{line}: no job will lift this fence");
+        }
+        assert!(!outlasts(&mut retry("INCR a"), 0, true));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use crate::fan_out::Outcome;
 use crate::interface::{Effect, Input, RoutedResponse, Routing, Session};
 use crate::pipeline::Pipeline;
 use crate::plan::{self, Plan};
+use crate::remainder::Remainder;
 use crate::strict::Strict;
 use crate::transaction::Transaction;
 use quorate_redis_data::{
@@ -259,7 +260,14 @@ impl Job {
             }
             Job::Transaction(transaction) => ready!(transaction.advance(context)).map(one),
             Job::Strict(strict) => ready!(strict.advance(context)).map(one),
-            Job::Blocking(blocking) => ready!(blocking.advance(context)).map(one),
+            Job::Blocking(blocking) => match ready!(blocking.advance(context)) {
+                Err(RequestFailure::Fenced) if blocking.has_resolved() => {
+                    // With `$` again, it would miss the entries that are added before its retry.
+                    remainders.push((0, Remainder::whole(blocking.command().clone())));
+                    Ok(replies(vec![Err(RequestFailure::Fenced)], &mut failures))
+                }
+                outcome => outcome.map(one),
+            },
             Job::Requeue(requeue) => {
                 ready!(requeue.advance(context));
                 Ok(Response::Replies(Vec::new()))

@@ -833,3 +833,18 @@ fn only_the_players_that_a_fence_has_refused_are_added_again() {
     let outcome = retry.on_outcome(Ok(response_with(scores(&[2.0, 3.0]))));
     assert_eq!(outcome, Some(Ok(response_with(scores(&[2.0, 1.0, 3.0])))));
 }
+
+#[test]
+fn a_blocked_read_continues_after_the_same_entry_beyond_a_fence() {
+    let line = "xread block 0 streams foo $";
+    let resolved = "xread block 0 streams foo 5-1";
+    let last = Reply::Array(vec![texts(&["5-1"])]);
+    let mut test = Test::pipeline(UNSHARDED, line);
+    test.round(&["0 multi XREVRANGE foo + - COUNT 1"], [replies([Reply::Array(vec![last])])]);
+    test.round(&[&format!("0 {resolved}")], [Err(RequestFailure::Fenced)]);
+
+    let mut retry = retry_after(&mut test, line, resolved);
+    assert_eq!(retry.on_outcome(Err(RequestFailure::Fenced)), None);
+    let entries = || response_with(texts(&["entries"]));
+    assert_eq!(retry.on_outcome(Ok(entries())).unwrap().unwrap().body, entries().body);
+}

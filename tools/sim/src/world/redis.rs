@@ -94,7 +94,6 @@ impl<'a> RedisFrontEnd<'a> {
                 node,
                 call: call.clone(),
                 id: declared.id,
-                until: None,
             };
             self.requests.routers.repeated.insert(request, repeated);
         }
@@ -134,6 +133,8 @@ impl<'a> RedisFrontEnd<'a> {
         };
         self.requests.routers.repeated.insert(request, repeated);
         let routing = routing(node, &declared, &call);
+        let local = self.hosts[&node].clock.local(self.env.now());
+        routing.set_in_job(local, declared.restrictions.stage != Stage::Open);
         self.attempt(node, request, call, &declared, routing);
     }
 
@@ -381,7 +382,8 @@ impl<'a> RedisFrontEnd<'a> {
         let local = self.hosts[&routed.node].clock.local(self.env.now());
         if let Some(outcome) = repeated.retry.on_outcome(outcome) {
             return Some(outcome);
-        } else if local >= *repeated.until.get_or_insert(local + routed.timeout) {
+        } else if !repeated.retry.on_refused(local, routed.timeout, routed.routing.is_in_job(local))
+        {
             return Some(repeated.retry.end_with(RequestFailure::Fenced));
         }
         self.schedule_retry(routed.node, request);

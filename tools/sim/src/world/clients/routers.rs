@@ -6,7 +6,7 @@ use crate::world::clients::connection::Connection;
 use crate::world::environment::event::Timer;
 use quorate_node::declaration::Declarations;
 use quorate_router::{CallId, Retry, Router, Routing};
-use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Time, VersionVector};
+use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, VersionVector};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,8 +55,6 @@ pub(crate) struct Repeated {
     pub call: RedisCall,
     /// The keyspace of the last attempt.
     pub id: GroupId,
-    /// Its time is over then, by the clock of the node. `None` until it is refused.
-    pub until: Option<Time>,
 }
 
 #[derive(Default)]

@@ -208,7 +208,8 @@ impl Keyspace {
         let clock = self.node.clock;
         let mut retry = Retry::new(request);
         let mut current = self.clone();
-        let mut refused_until = None;
+        let timeout = self.node.config.timing.request_timeout();
+        let can_be_unblocked = options.unblocked.is_some();
 
         let outcome = loop {
             let attempt = current.execute_once(clock.now(), retry.request(), options).await;
@@ -216,10 +217,13 @@ impl Keyspace {
                 break outcome;
             }
 
-            // The time limit starts at the first refusal, because a blocking command may have
-            // waited for any time before it.
+            // The last router has taken the signal, or it has come since.
+            let is_unblocked = options.unblocked.as_mut().map_or(can_be_unblocked, |signal| {
+                signal.try_recv() != Err(oneshot::error::TryRecvError::Empty)
+            });
             let now = clock.now();
-            if now >= *refused_until.get_or_insert(self.deadline(RequestOptions::default())) {
+            let is_in_job = current.hosted.routing.is_in_job(now) && !current.is_retired();
+            if is_unblocked || !retry.on_refused(now, timeout, is_in_job) {
                 tracing::debug!(
                     keyspace = self.name(),
                     "a fence has refused a request until its timeout"
