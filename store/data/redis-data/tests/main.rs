@@ -21,3 +21,4 @@ mod scripts;
 mod state_hash;
 mod transactions;
 mod undo;
+mod untrusted;

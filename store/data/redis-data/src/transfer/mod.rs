@@ -15,6 +15,7 @@
 pub(crate) mod export;
 mod merge;
 mod target;
+mod untrusted;
 
 pub use crate::databases::merge_record::{MergeRecord, Unfinished, selects};
 pub use merge::{MergeRequest, MergeStep, Piece};

@@ -7,7 +7,7 @@ use crate::databases::entry::UnixMs;
 use crate::dataset::Dataset;
 use crate::inspect::Held;
 use crate::transfer::{Check, TransferResponse, Values};
-use crate::value::Value;
+use crate::value::{StreamChange, Value};
 use bytes::Bytes;
 use quorate_resp::double_text;
 
@@ -133,8 +133,17 @@ impl Dataset {
         if effect.database > self.script_database() {
             return false;
         }
-        let found = self.get(effect.database, key).map(|held| held.value.kind());
-        needed_kind(&effect.change).zip(found).is_none_or(|(needed, found)| needed == found)
+        let Some(Held { value, .. }) = self.get(effect.database, key) else { return true };
+        match (&effect.change, value) {
+            // As `XSETID` checks. No node could load the rows of an entry above the last id.
+            (Change::Stream { change: StreamChange::SetCounters(new), .. }, Value::Stream(old)) => {
+                old.last().is_none_or(|entry| entry.id <= new.last) && old.len() as u64 <= new.added
+            }
+            (Change::PutScores { scores, .. }, Value::SortedSet(set)) => {
+                set.has_capacity_for(scores.iter().map(|(member, _)| member.len()))
+            }
+            (change, _) => needed_kind(change).is_none_or(|needed| needed == value.kind()),
+        }
     }
 
     /// `Loaded`, or `Different` with the first key that fails its check. If keys may have expired
