@@ -32,10 +32,14 @@ impl Reader {
                     .busiest_clients
                     .iter()
                     .filter(|load| user.is_some() && load.client.user == *user);
-                NodeStatus {
-                    busiest_clients: own.cloned().collect(),
-                    ..of_keyspaces(status, keyspaces)
+                let mut view = of_keyspaces(status, keyspaces);
+                view.busiest_clients = own.cloned().collect();
+
+                let all = view.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.connections);
+                for others in all.filter(|connections| connections.user != *user) {
+                    others.user = None;
                 }
+                view
             }
         };
         let busiest =

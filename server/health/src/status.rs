@@ -299,6 +299,16 @@ pub struct KeyspaceStatus {
     pub writes: u64,
     /// The most elections in one shard in the last minute, without those around restarts.
     pub elections: u64,
+    /// The open connections to this node that have used it, for the users that have most.
+    #[serde(default)]
+    pub connections: Vec<UserConnections>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct UserConnections {
+    /// `None` without a login. A tenant sees only its own name.
+    pub user: Option<String>,
+    pub count: u64,
 }
 
 impl KeyspaceStatus {
@@ -321,6 +331,7 @@ impl KeyspaceStatus {
             reads: 0,
             writes: 0,
             elections: 0,
+            connections: Vec::new(),
         }
     }
 }

@@ -249,13 +249,16 @@ impl Rpc {
             return Ok(());
         }
 
-        let permits = &self.server.connection.permits;
-        let admitted = match (self.method, self.numbered) {
-            (Method::Status, Some(request @ (Numbered::Open | Numbered::Close(_)))) => {
-                let closes = request != Numbered::Open;
-                self.keyspace().admit_session_request(&mut permits.hold(), closes)
+        let admitted = {
+            let mut permits = self.server.connection.permits.hold();
+            permits.set_user(self.principal.name());
+            match (self.method, self.numbered) {
+                (Method::Status, Some(request @ (Numbered::Open | Numbered::Close(_)))) => {
+                    let closes = request != Numbered::Open;
+                    self.keyspace().admit_session_request(&mut permits, closes)
+                }
+                _ => self.keyspace().admit(&mut permits, 1),
             }
-            _ => self.keyspace().admit(&mut permits.hold(), 1),
         };
 
         let Err(quota) = admitted else { return Ok(()) };

@@ -81,6 +81,7 @@ impl Home {
             .get()
             .into_iter()
             .for_each(|arrival: &Arrival| arrival.enter(&served.keyspace));
+        server.connection.permits.hold().set_user(caller.principal.name());
         let admitted = served.keyspace.admit(&mut server.connection.permits.hold(), 1);
         if let Err(quota) = admitted {
             Box::pin(served.keyspace.pace_refusal(1)).await;

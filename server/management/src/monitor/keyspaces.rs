@@ -4,13 +4,17 @@ use super::names::Names;
 use quorate_driver::{AutoCompaction, Handle, Keyspace, ShardHandle};
 use quorate_health::status::{
     CatchUp, DeletedReplica, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus,
-    RecentCommand, ReplicaDamage, ReplicaStatus, ShardStatus, SplitStatus,
+    RecentCommand, ReplicaDamage, ReplicaStatus, ShardStatus, SplitStatus, UserConnections,
 };
 use quorate_kv::AlarmKind;
 use quorate_membership::{ClusterMetadata, KeyspaceState};
 use quorate_node::Damage;
 use quorate_node::declaration::Data;
 use quorate_types::{LogIndex, NodeId};
+use std::cmp::Reverse;
+
+/// A status has the connections of this many users for each keyspace.
+const USERS_MAX: usize = 32;
 
 pub(super) fn status(
     handle: &Handle,
@@ -43,8 +47,15 @@ pub(super) fn status(
         split: declaration
             .splitting
             .map(|shard| SplitStatus { new_shard: shard.into(), lasted_s: 0 }),
+        connections: connections(keyspace),
         ..KeyspaceStatus::new(declaration.clone())
     }
+}
+
+fn connections(keyspace: &Keyspace) -> Vec<UserConnections> {
+    let mut all = keyspace.connected_users();
+    all.sort_by_key(|(_, count)| Reverse(*count));
+    all.into_iter().take(USERS_MAX).map(|(user, count)| UserConnections { user, count }).collect()
 }
 
 /// The replicas on this node that a purge would remove.

@@ -89,6 +89,9 @@ impl RedisSession {
 
     /// A session for a client without a Redis connection.
     pub(super) fn of(store: Arc<Inner>, principal: Principal) -> RedisSession {
+        let mut permits = ConnectionPermits::default();
+        permits.set_user(principal.name());
+
         let mut access = Access::new(&store.rules, principal);
         let databases = store.databases(&access.homes());
         access.refresh(&databases);
@@ -97,7 +100,7 @@ impl RedisSession {
             store,
             client: NEXT_WITHOUT_CONNECTION.fetch_sub(1, Ordering::Relaxed),
             access,
-            permits: ConnectionPermits::default(),
+            permits,
             login_attempts: AtomicU64::new(0),
             databases,
             seen,
@@ -117,6 +120,7 @@ impl RedisSession {
 
     pub(super) fn within(mut self, connection: &Connection) -> RedisSession {
         self.permits = ConnectionPermits::within(&connection.permits);
+        self.permits.set_user(self.access.principal.name());
         self
     }
 
@@ -703,6 +707,7 @@ impl Session for RedisSession {
             return Err(AuthFailure::CommandFailure(CommandFailure::OverQuota(quota)));
         }
 
+        self.permits.set_user(principal.name());
         self.access.principal = principal;
         self.move_to(&homes);
         Ok(())

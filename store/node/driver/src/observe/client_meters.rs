@@ -1,5 +1,6 @@
 //! Which clients are slow or busy. All ports of a node share this.
 
+use crate::observe::connected_users::ConnectedUsers;
 use crate::observe::wait_times::Cause;
 use quorate_types::Lock;
 use std::collections::{BTreeMap, VecDeque};
@@ -47,6 +48,7 @@ pub struct ClientMeters {
     slow: Mutex<[VecDeque<SlowRequest>; 2]>,
     /// The number of requests of each client.
     requests: Mutex<BTreeMap<Requester, u64>>,
+    pub(crate) connected: ConnectedUsers,
 }
 
 impl Default for ClientMeters {
@@ -55,6 +57,7 @@ impl Default for ClientMeters {
             slow_call_us: AtomicU64::new(SLOW_CALL.as_micros() as u64),
             slow: Mutex::default(),
             requests: Mutex::default(),
+            connected: ConnectedUsers::default(),
         }
     }
 }

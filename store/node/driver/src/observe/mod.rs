@@ -27,6 +27,7 @@
 pub(crate) mod audit;
 pub(crate) mod backup_progress;
 pub(crate) mod client_meters;
+pub(crate) mod connected_users;
 pub(crate) mod disk_space;
 pub(crate) mod history;
 pub(crate) mod integrity;

@@ -9,6 +9,7 @@
 //! **Source:** the generic cell rate algorithm (ITU-T I.371). A batch is admitted as a whole and
 //! delays later requests by its size, so a pipeline can be longer than the quota.
 
+use crate::observe::connected_users::ConnectedUser;
 use crate::observe::usage::{NS_PER_S, Usage};
 use crate::requests::keyspace::Keyspace;
 use quorate_types::{GroupId, Lock, OverQuota};
@@ -40,6 +41,9 @@ pub struct ConnectionPermits {
     own: Vec<Permit>,
     /// The permits that count instead, as long as they exist.
     outer: Weak<Mutex<ConnectionPermits>>,
+    /// The newest user of the connection, and its entries in [`Keyspace::connected_users`].
+    user: Option<String>,
+    listed: Vec<ConnectedUser>,
 }
 
 impl ConnectionPermits {
@@ -47,7 +51,23 @@ impl ConnectionPermits {
     /// counts the whole connection, once and until it closes.
     #[must_use]
     pub fn within(connection: &Arc<Mutex<ConnectionPermits>>) -> ConnectionPermits {
-        ConnectionPermits { own: Vec::new(), outer: Arc::downgrade(connection) }
+        ConnectionPermits { outer: Arc::downgrade(connection), ..ConnectionPermits::default() }
+    }
+
+    /// The connection belongs to this user from now on. `None` stands for no login.
+    #[inline]
+    pub fn set_user(&mut self, user: Option<&str>) {
+        if self.user.as_deref() != user {
+            self.change_user(user);
+        }
+    }
+
+    #[cold]
+    fn change_user(&mut self, user: Option<&str>) {
+        self.user = user.map(str::to_owned);
+        for listed in &mut self.listed {
+            listed.set_user(self.user.clone());
+        }
     }
 
     /// Whether the connection counts for this keyspace already.
@@ -102,7 +122,9 @@ impl Keyspace {
     #[cold]
     fn admit_connection(&self, connection: &mut ConnectionPermits) -> Result<(), OverQuota> {
         if let Some(outer) = connection.outer.upgrade() {
-            return self.admit(&mut outer.hold(), 0);
+            let mut outer = outer.hold();
+            outer.set_user(connection.user.as_deref());
+            return self.admit(&mut outer, 0);
         }
 
         let quota = self.first_shard().group.declaration.load().quota_connections;
@@ -113,7 +135,20 @@ impl Keyspace {
             return Err(OverQuota::Connections(max));
         }
         connection.own.push(Permit { keyspace: self.id(), connections: connections.clone() });
+
+        let lineage = self.lineage();
+        if connection.listed.iter().all(|listed| listed.lineage() != lineage) {
+            let connected = &self.node.shared.meters.clients.connected;
+            connection.listed.push(connected.add(lineage, connection.user.clone()));
+        }
         Ok(())
+    }
+
+    /// The users of the open connections to this node that have used the keyspace, each with their
+    /// number. `None` stands for no login.
+    #[must_use]
+    pub fn connected_users(&self) -> Vec<(Option<String>, u64)> {
+        self.node.shared.meters.clients.connected.of(self.lineage())
     }
 
     /// Counts a request that opens or closes a session for numbered writes. These have a separate
