@@ -37,6 +37,8 @@ use tokio::task::AbortHandle;
 
 /// Maximum number of concurrent backups. Further ones are rejected.
 const SNAPSHOTS_MAX: usize = 2;
+/// Maximum number of concurrent reads of the continuous backup for owners of keyspaces.
+pub const OWNER_TURNS: u32 = 4;
 /// The memory of the tasks and buffers of an open request.
 pub const REQUEST_BYTES: usize = 10 << 10;
 /// The memory of a request that has only arrived or was refused, and of each header without its
@@ -69,6 +71,8 @@ pub struct Server {
     pub overviews: Arc<Overviews>,
     /// The bucket that restores read, with its connections.
     pub bucket: Arc<Mutex<Option<OpenBucket>>>,
+    /// The restores of owners take turns. A read needs one permit, and a page with data all.
+    pub owner_turns: Arc<Semaphore>,
     /// The keyspaces with Redis data.
     pub redis: RedisStore,
     default: Arc<Served>,
@@ -147,6 +151,7 @@ impl Server {
             command_keys,
             overviews: Arc::default(),
             bucket: Arc::default(),
+            owner_turns: Arc::new(Semaphore::new(OWNER_TURNS as usize)),
             redis,
             default,
             keyspaces: Arc::new(Mutex::new((0, Arc::new(keyspaces)))),

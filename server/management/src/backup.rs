@@ -1,19 +1,20 @@
 //! `/v1/backup`: the settings of the continuous backup, and what `quorate backup` needs for a
-//! restore. Only for root.
+//! restore. The owner of a keyspace can read its objects; the rest is only for root.
 //!
 //! That command reads the objects through a node, so it needs no access to the bucket. It restores
 //! them in its own memory, and sends the result to a job.
 
+use crate::owned::Owned;
 use crate::request::{parse, unavailable};
 use axum::extract::Request;
 use http::StatusCode;
-use quorate_archive::ObjectError;
 use quorate_archive::driver::{
     AUTHORITIES_LEN_MAX_BYTES, Bucket, BucketError, Destination, Retention, Settings,
 };
+use quorate_archive::{Branch, ObjectError, keyspace_of_object};
 use quorate_driver::{AuditEvent, AuditKind, RequestOptions, audit_name};
 use quorate_front_end::audit;
-use quorate_front_end::gate::Caller;
+use quorate_front_end::gate::{Caller, Right};
 use quorate_front_end::http_request::body_of;
 use quorate_front_end::page::Page;
 use quorate_front_end::server::Server;
@@ -34,6 +35,8 @@ const SETTINGS_LEN_MAX_BYTES: usize = AUTHORITIES_LEN_MAX_BYTES + (12 << 10);
 const KEEP_MIN_S: u32 = 30;
 /// The maximum number of kept snapshots of a keyspace without a leader. Each manifest lists them.
 const SNAPSHOTS_MAX: u32 = 20_000;
+/// What an owner gets instead of the URL.
+const HIDDEN_URL: &str = "the storage of the cluster";
 const BINARY: &str = "application/octet-stream";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -113,6 +116,15 @@ pub struct BackupInfo {
     pub encrypted: bool,
     /// The time of the cluster, in milliseconds since 1970.
     pub unix_ms: i64,
+    /// The keyspaces that the user owns, and can restore. `None` for root. Only root sees the URLs.
+    pub owned: Option<Vec<String>>,
+}
+
+pub(super) fn right(action: Action) -> Right {
+    match action {
+        Action::GetBackup | Action::GetBackupManifest | Action::GetBackupObject => Right::User,
+        Action::EnableBackup | Action::DisableBackup => Right::Root,
+    }
 }
 
 pub(super) async fn respond(
@@ -124,39 +136,76 @@ pub(super) async fn respond(
     let server = &*server;
     let (mut parts, body) = request.into_parts();
     Ok(Page(match action {
-        Action::GetBackup => info(server),
+        Action::GetBackup => info(server, Owned::confirm(&caller).await?.as_ref()),
         Action::EnableBackup => {
             let request = parse(&body_of(&mut parts, body, SETTINGS_LEN_MAX_BYTES).await?)?;
             enable(server, &caller, request).await?
         }
         Action::DisableBackup => store(server, &caller, None).await?,
         Action::GetBackupManifest => {
-            let bucket = bucket(server)?;
-            bucket.check_claim().await.map_err(|error| unread(&error))?;
-            let listing = bucket.read_manifests().await.map_err(|error| unread(&error))?;
-            response(
-                StatusCode::OK,
-                BINARY,
-                server.handle.own_branch(&listing).await.map_err(unavailable)?.encoded(),
-            )
+            let branch = match Owned::confirm(&caller).await? {
+                None => branch(server).await?,
+                Some(owned) => {
+                    let mut manifest = for_owner(server, branch(server)).await?.manifest;
+                    manifest.restrict(&owned.ids);
+                    Branch { manifest, ..Branch::default() }
+                }
+            };
+            response(StatusCode::OK, BINARY, branch.encoded())
         }
-        Action::GetBackupObject => object(server, &caller, &arguments.text("name")).await?,
+        Action::GetBackupObject => {
+            let name = arguments.text("name");
+            let Some(owned) = Owned::confirm(&caller).await? else {
+                return Ok(Page(object(server, &caller, &name).await?));
+            };
+            if keyspace_of_object(&name).is_none_or(|id| !owned.ids.contains_key(&id)) {
+                let text = "permission denied: the object is of no keyspace that the user owns";
+                return Err(Page(json_error(ErrorCode::PermissionDenied, text)));
+            }
+            for_owner(server, object(server, &caller, &name)).await?
+        }
     }))
 }
 
-fn info(server: &Server) -> Response {
-    let none = BackupInfo { unix_ms: server.handle.unix_ms(), ..BackupInfo::default() };
-    let info = server.handle.backup_settings().map(
-        |Settings { destination, keep_s, interval_s, .. }| BackupInfo {
-            url: Some(destination.url),
-            endpoint: destination.endpoint,
+async fn branch(server: &Server) -> Result<Branch, Response> {
+    let bucket = bucket(server)?;
+    bucket.check_claim().await.map_err(|error| unread(&error))?;
+    let listing = bucket.read_manifests().await.map_err(|error| unread(&error))?;
+    server.handle.own_branch(&listing).await.map_err(unavailable)
+}
+
+/// Reads from the bucket in turn with other owners. Its errors can contain its URL, so they are
+/// replaced.
+async fn for_owner<T>(
+    server: &Server,
+    read: impl Future<Output = Result<T, Response>>,
+) -> Result<T, Response> {
+    let _turn = server.owner_turns.acquire().await.expect("it is never closed");
+    let text = "the backup cannot be read now: `quorate backup status` shows root why";
+    read.await.map_err(|error| match error.status() {
+        StatusCode::SERVICE_UNAVAILABLE => json_error(ErrorCode::Unavailable, text),
+        _ => json_error(ErrorCode::Conflict, text),
+    })
+}
+
+fn info(server: &Server, owned: Option<&Owned>) -> Response {
+    let mut info = BackupInfo {
+        unix_ms: server.handle.unix_ms(),
+        owned: owned.map(Owned::names),
+        ..BackupInfo::default()
+    };
+    if let Some(Settings { destination, keep_s, interval_s, .. }) = server.handle.backup_settings()
+    {
+        info = BackupInfo {
+            url: Some(if owned.is_some() { HIDDEN_URL.to_owned() } else { destination.url }),
+            endpoint: destination.endpoint.filter(|_| owned.is_none()),
             keep_s,
             interval_s,
             encrypted: destination.key.is_some(),
-            ..none
-        },
-    );
-    json_response(StatusCode::OK, &info.unwrap_or(none))
+            ..info
+        };
+    }
+    json_response(StatusCode::OK, &info)
 }
 
 async fn enable(
@@ -256,7 +305,7 @@ async fn store(
     let done = default.execute(envelope, RequestOptions::default()).await;
     done.map_err(|failure| json_error(ErrorCode::Interrupted, &failure.to_string()))?;
     audited.end(Some(audit::OK.to_owned()));
-    Ok(info(server))
+    Ok(info(server, None))
 }
 
 fn bucket(server: &Server) -> Result<Arc<Bucket>, Response> {

@@ -1,16 +1,20 @@
 //! The jobs of the cluster: `/v1/jobs`, `/v1/jobs/ID` with its `cancel` and `data`, `/v1/loads`,
 //! and `/v1/members/replace`.
 //!
-//! Only root may start and cancel jobs. A tenant sees those of its own keyspaces, and every other
-//! user all of them.
+//! Only root may start and cancel jobs, except that an owner can restore its keyspace in place. A
+//! tenant sees the jobs of its own keyspaces, and every other user all of them.
 
 mod load;
+mod owner;
+pub(crate) mod preview;
 mod replace;
 
+use crate::owned::Owned;
 use crate::request::{failed, parse, unavailable};
 use axum::extract::Request;
 use http::StatusCode;
 pub use load::LoadRequest;
+use preview::PreviewInfo;
 use quorate_driver::{AuditEvent, AuditKind};
 use quorate_front_end::audit;
 use quorate_front_end::gate::{Caller, Right};
@@ -154,7 +158,9 @@ pub struct JobInfo {
     pub loaded: u64,
     pub compared: u64,
     pub skipped: u64,
-    /// The keys that a load creates, changes and deletes in a serving keyspace.
+    /// What a load has found to change in a serving keyspace, if anything.
+    pub preview: Option<PreviewInfo>,
+    /// The keys that it creates, changes and deletes there.
     pub created: u64,
     pub changed: u64,
     pub deleted: u64,
@@ -166,7 +172,8 @@ pub struct JobInfo {
     pub pause_ms: u64,
     /// What it waits for, why it began again, or why it has failed.
     pub note: Option<String>,
-    /// Whether it waits for a decision that `note` describes.
+    /// Whether it waits for a decision: a load for the answer to the question of its command, and
+    /// another job for one that `note` describes.
     pub needs_operator: bool,
     /// The id of the member that it adds, in hexadecimal.
     pub new_member: Option<String>,
@@ -212,6 +219,16 @@ impl JobPhase {
 }
 
 impl JobInfo {
+    /// The note, and whether the job waits for its command.
+    #[must_use]
+    pub fn remark(&self) -> Option<String> {
+        if !self.needs_operator || self.kind != JobKind::Load {
+            return self.note.clone();
+        }
+        let note = self.note.as_ref().map(|note| format!("; {note}")).unwrap_or_default();
+        Some(format!("waits for the answer to the question of its command{note}"))
+    }
+
     pub(crate) fn of(metadata: &ClusterMetadata, id: JobId, job: &Job) -> JobInfo {
         let (kind, summary) = describe(metadata, job);
         let progress = &job.progress;
@@ -235,6 +252,7 @@ impl JobInfo {
             loaded: progress.loaded,
             compared: progress.compared,
             skipped: progress.skipped,
+            preview: PreviewInfo::of(job),
             created: progress.changes.created,
             changed: progress.changes.changed,
             deleted: progress.changes.deleted,
@@ -292,16 +310,30 @@ fn describe(metadata: &ClusterMetadata, job: &Job) -> (JobKind, String) {
 }
 
 /// A job as this client may see it.
-fn seen_by(caller: &Caller, mut job: JobInfo) -> Option<JobInfo> {
+fn seen_by(
+    caller: &Caller,
+    owned: &Owned,
+    metadata: &ClusterMetadata,
+    id: JobId,
+    job: &Job,
+) -> Option<JobInfo> {
     let is_own = !job.keyspaces.is_empty() && job.keyspaces.iter().all(|name| caller.may_see(name));
     if caller.is_tenant() && !is_own {
         return None;
     }
-    if job.phase == JobPhase::Failed && !caller.is_root() {
-        // The reason can name a key that the user may not read.
-        job.note = None;
+
+    let mut info = JobInfo::of(metadata, id, job);
+    if caller.is_root() {
+        return Some(info);
     }
-    Some(job)
+    if let Some(preview) = info.preview.as_mut().filter(|_| !owned.has_job(job)) {
+        preview.samples.clear();
+    }
+    // The reason can name a key that the user may not read.
+    if job.phase == Phase::Failed && !owner::has_started(caller, owned, job) {
+        info.note = None;
+    }
+    Some(info)
 }
 
 pub(super) async fn respond(
@@ -330,15 +362,26 @@ pub(super) async fn respond(
                 })?;
             get(server, &caller, id?, Duration::from_millis(wait_ms)).await?
         }
-        Action::CancelJob => cancel(server, &caller, id?).await?,
+        Action::CancelJob => {
+            let owned = Owned::confirm(&caller).await?;
+            let id = id?;
+            if let Some(owned) = owned {
+                owner::own_job(&caller, &owned, id)?;
+            }
+            cancel(server, &caller, id).await?
+        }
         Action::StartLoad => {
+            let owned = Owned::confirm(&caller).await?;
             let body = body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?;
             return Ok(Page(json_response(
                 StatusCode::ACCEPTED,
-                &load::start(server, &caller, body).await?,
+                &load::start(server, &caller, owned.as_ref(), body).await?,
             )));
         }
         Action::FeedLoad => {
+            if let Some(owned) = Owned::confirm(&caller).await? {
+                return Ok(Page(owner::feed(&caller, &owned, id?, &mut parts, body).await?));
+            }
             let body = body_of(&mut parts, body, quorate_redis_data::ENTRY_LEN_MAX_BYTES).await?;
             return Ok(Page(load::feed(server, id?, body).await?));
         }
@@ -359,8 +402,9 @@ async fn list(server: &Server, caller: &Caller, is_fresh: bool) -> Result<Respon
     } else {
         handle.metadata()
     };
-    let all = metadata.jobs.iter().rev().map(|(id, job)| JobInfo::of(&metadata, *id, job));
-    let jobs = all.filter_map(|job| seen_by(caller, job)).collect();
+    let owned = Owned::of(caller);
+    let seen = |(id, job): (&JobId, &Job)| seen_by(caller, &owned, &metadata, *id, job);
+    let jobs = metadata.jobs.iter().rev().filter_map(seen).collect();
     Ok(json_response(StatusCode::OK, &JobList { jobs }))
 }
 
@@ -374,7 +418,8 @@ async fn get(
     // A node that is cut off would report the job as running for ever.
     let metadata = handle.sync_catalog().await.map_err(unavailable)?;
     let shown = |job: Option<&Job>| {
-        let seen = job.and_then(|job| seen_by(caller, JobInfo::of(&handle.metadata(), id, job)));
+        let seen =
+            job.and_then(|job| seen_by(caller, &Owned::of(caller), &handle.metadata(), id, job));
         seen.ok_or_else(|| not_found(&id.to_string()))
     };
     shown(metadata.jobs.get(&id))?;
@@ -430,6 +475,8 @@ fn not_found(id: &str) -> Response {
 pub(super) fn right(action: Action) -> Right {
     match action {
         Action::ListJobs | Action::GetJob => Right::User,
-        _ => Right::Root,
+        // The handlers require root or an owner.
+        Action::CancelJob | Action::StartLoad | Action::FeedLoad => Right::User,
+        Action::ReplaceMember => Right::Root,
     }
 }

@@ -17,6 +17,7 @@ mod jobs;
 mod locks;
 mod metrics;
 mod monitor;
+mod owned;
 mod recovery;
 mod request;
 pub mod routes;
@@ -29,6 +30,7 @@ pub use catalog::transfer::{
     Conversion, ConvertRequest, CopyRequest, IncompatibleKeyInfo, LIMITS_OF_SHARDS,
 };
 pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
+pub use jobs::preview::{ChangeKind, DatabaseChanges, PreviewInfo, SampleInfo};
 pub use jobs::{JobInfo, JobKind, JobList, JobPhase, LoadRequest, ReplaceRequest};
 pub use metrics::METRICS;
 pub use recovery::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};

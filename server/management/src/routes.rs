@@ -56,7 +56,7 @@ pub fn all(description: fn() -> Bytes) -> Vec<(String, MethodRouter)> {
     let mut all: Vec<_> =
         pages.chain(others).map(|(path, methods)| (path.to_owned(), methods)).collect();
     all.extend(routes(&catalog::ROUTES, catalog::right, catalog::respond));
-    all.extend(routes(&backup::ROUTES, |_| Right::Root, backup::respond));
+    all.extend(routes(&backup::ROUTES, backup::right, backup::respond));
     all.extend(routes(&jobs::ROUTES, jobs::right, jobs::respond));
     all.extend(routes(&scrub::ROUTES, |_| Right::Root, scrub::respond));
     all.extend(routes(&recovery::ROUTES, |_| Right::UnconfirmedRoot, recovery::respond));

@@ -2,6 +2,7 @@
 //! follow it here.
 
 use crate::api::{Api, repeated};
+use crate::preview;
 use crate::time_text::rounded;
 use clap::Subcommand;
 use quorate_command::args::duration;
@@ -128,13 +129,16 @@ fn show(job: &JobInfo) {
         ("attempt", if job.attempt > 1 { job.attempt.to_string() } else { String::new() }),
         ("progress", progress(job)),
         ("pause", if job.pause_ms > 0 { format!("{} ms", job.pause_ms) } else { String::new() }),
-        ("note", job.note.clone().unwrap_or_default()),
+        ("note", job.remark().unwrap_or_default()),
         ("user", job.user.clone().unwrap_or_default()),
         ("started", ago(job.started_s)),
         (last, ago(job.advanced_s)),
     ];
     let rows = rows.into_iter().filter(|(_, value)| !value.is_empty());
     print_columns(&rows.map(|(name, value)| [name.to_owned(), value]).collect::<Vec<_>>());
+    if job.preview.is_some() {
+        println!("\n{}", preview::describe(job, "it has found to change"));
+    }
 }
 
 fn ago(unix_s: u64) -> String {
@@ -143,6 +147,9 @@ fn ago(unix_s: u64) -> String {
 }
 
 fn progress(job: &JobInfo) -> String {
+    if job.kind == JobKind::Load && job.needs_operator {
+        return "waits for an answer".to_owned();
+    }
     if !matches!(job.kind, JobKind::Copy | JobKind::Convert | JobKind::Load)
         || job.loaded == 0 && job.phase != JobPhase::Done
     {
@@ -246,7 +253,7 @@ async fn until_end(api: &Api, mut job: JobInfo, wait: Option<Duration>) -> Resul
     let mut said = None;
     while !job.phase.has_ended() {
         if job.needs_operator {
-            return Err(job.note.unwrap_or_default());
+            return Err(job.remark().unwrap_or_default());
         } else if job.note != said {
             job.note.iter().for_each(|note| line.suspend(|| eprintln!("job {}: {note}", job.id)));
             said.clone_from(&job.note);

@@ -18,6 +18,7 @@ pub mod job;
 pub mod keyspace;
 mod load;
 pub mod member;
+mod preview;
 pub mod redis;
 pub mod redis_keys;
 pub mod role;

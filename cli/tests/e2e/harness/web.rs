@@ -34,9 +34,14 @@ impl Web {
 
     /// A client that has logged in as `root`.
     pub fn as_root(endpoint: &str) -> Web {
+        Web::as_user(endpoint, "root")
+    }
+
+    /// A client of a user that has the same password as `root`.
+    pub fn as_user(endpoint: &str, user: &str) -> Web {
         Web::new(endpoint).with(
             "authorization",
-            &format!("Basic {}", STANDARD.encode(format!("root:{ROOT_PASSWORD}"))),
+            &format!("Basic {}", STANDARD.encode(format!("{user}:{ROOT_PASSWORD}"))),
         )
     }
 
@@ -49,10 +54,14 @@ impl Web {
 
     /// Sends a request, such as `POST /v3/kv/put`.
     pub fn send(&self, line: &str, body: &str) -> Reply {
+        self.send_bytes(line, body.into())
+    }
+
+    pub fn send_bytes(&self, line: &str, body: Vec<u8>) -> Reply {
         let (method, path) = line.split_once(' ').unwrap();
         let request =
             http::Request::builder().method(method).uri(format!("http://{}{path}", self.endpoint));
-        let mut request = request.body(body.to_owned().into()).unwrap();
+        let mut request = request.body(body.into()).unwrap();
         request.headers_mut().extend(self.headers.clone());
         // A new connection, because the node may have restarted.
         let client = HttpClient::new(TlsOptions::default(), TIMEOUT);

@@ -55,7 +55,9 @@ async fn a_mistake_is_undone_and_a_cluster_is_restored() {
         true,
         "kept for 30 days",
     );
-    check(&cluster, "shop", "backup status", false, "permission denied");
+    let own = check(&cluster, "shop", "backup status", true, "carts");
+    assert!(!own.contains("jobs") && !own.contains(base), "{own}");
+    check(&cluster, "shop", "backup disable --yes", false, "permission denied");
     check(
         &cluster,
         "root",

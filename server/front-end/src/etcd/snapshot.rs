@@ -133,6 +133,7 @@ async fn write(
             now_ns,
             scratch: &scratch,
             is_wanted: &is_wanted,
+            has_key: &|_| true,
         }
         .write(open)
         .map(drop)

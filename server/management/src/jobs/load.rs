@@ -1,8 +1,10 @@
 //! Starts the jobs that restore or import, and passes them the data of their commands.
 
 use super::JobInfo;
+use crate::owned::Owned;
 use crate::request::{check_no_leftover_rights, failed, invalid, refused};
 use http::StatusCode;
+use quorate_control::jobs::check_owner_load;
 use quorate_driver::{AuditEvent, audit_name, without_client};
 use quorate_front_end::gate::Caller;
 use quorate_front_end::server::Server;
@@ -24,17 +26,22 @@ pub struct LoadRequest {
 
 layout! { struct LoadRequest = 1 { load, keeps_rights, cluster } }
 
-fn decode<T: Codec>(body: Bytes) -> Result<T, Response> {
+pub(super) fn decode<T: Codec>(body: Bytes) -> Result<T, Response> {
     decode_whole(body)
         .map_err(|_| invalid("the body is invalid: use the `quorate` command of the same release"))
 }
 
+/// `owned` is `None` for root.
 pub(super) async fn start(
     server: &Server,
     caller: &Caller,
+    owned: Option<&Owned>,
     body: Bytes,
 ) -> Result<JobInfo, Response> {
     let LoadRequest { load, keeps_rights, cluster } = decode(body)?;
+    if let Some(owned) = owned {
+        check_owner(server, owned, &load)?;
+    }
     if cluster.is_some_and(|id| id != server.handle.metadata().bootstrap_id) {
         let text = "this endpoint belongs to another cluster than --to: name the right one with --endpoints";
         return Err(json_error(ErrorCode::Conflict, text));
@@ -52,6 +59,14 @@ pub(super) async fn start(
         ..event
     };
     super::start(server, Task::Load(Box::new(Load { sealed: None, ..load })), event).await
+}
+
+fn check_owner(server: &Server, owned: &Owned, load: &Load) -> Result<(), Response> {
+    let text = "permission denied: an owner can only restore its own keyspace, in place";
+    let keyspace = load.into.as_ref().and_then(|(id, _)| owned.serving(*id));
+    let keyspace = keyspace.ok_or_else(|| json_error(ErrorCode::PermissionDenied, text))?;
+    check_owner_load(&server.handle.metadata(), server.handle.unix_s(), keyspace, load)
+        .map_err(|reason| json_error(ErrorCode::Conflict, &reason))
 }
 
 /// The response is an optional [`Stop`](quorate_control::jobs::Stop).

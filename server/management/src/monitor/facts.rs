@@ -39,8 +39,9 @@ fn ms(duration: Duration) -> u64 {
 
 fn jobs(metadata: &ClusterMetadata) -> Vec<quorate_health::status::JobStatus> {
     let status = |(id, job)| {
-        let JobInfo { phase, summary, note, needs_operator, advanced_s, .. } =
-            JobInfo::of(metadata, id, job);
+        let info = JobInfo::of(metadata, id, job);
+        let note = info.remark();
+        let JobInfo { phase, summary, needs_operator, advanced_s, .. } = info;
         let is_load = matches!(&job.task, Task::Load(load) if load.into.is_some());
         let is_partial = is_load && phase == JobPhase::Finishing;
         quorate_health::status::JobStatus {

@@ -77,6 +77,8 @@ pub struct Export<'a> {
     pub scratch: &'a Path,
     /// It stops early if this returns false.
     pub is_wanted: &'a dyn Fn() -> bool,
+    /// The file has only the keys that this accepts, and only their history.
+    pub has_key: &'a dyn Fn(&[u8]) -> bool,
 }
 
 impl Export<'_> {
@@ -106,9 +108,10 @@ impl Export<'_> {
 
     /// Writes the file with `head` as its first bytes. Returns what these must be, and its length.
     fn pass(&self, head: &[u8], out: &mut dyn Write) -> Result<(Vec<u8>, u64), ExportError> {
-        let Export { view, is_wanted, .. } = *self;
+        let Export { view, is_wanted, has_key, .. } = *self;
         let writer = Writer::new(Forward { out, head, rewritten: None })?;
-        let mut pass = Pass { view, writer, last: (Revision(0), 0), written: 0, is_wanted };
+        let mut pass =
+            Pass { view, writer, last: (Revision(0), 0), written: 0, is_wanted, has_key };
         for name in layout::EMPTY_FIRST {
             pass.writer.begin_bucket(name)?;
         }
@@ -171,6 +174,7 @@ struct Pass<'a> {
     last: (Revision, u64),
     written: u64,
     is_wanted: &'a dyn Fn() -> bool,
+    has_key: &'a dyn Fn(&[u8]) -> bool,
 }
 
 impl Pass<'_> {
@@ -203,7 +207,7 @@ impl Pass<'_> {
         let mut sorter = Sorter::new(scratch.to_path_buf());
         for pair in self.view.pairs_at(compacted).map_err(unread)? {
             let pair = pair?;
-            if pair.mod_revision < compacted {
+            if pair.mod_revision < compacted && (self.has_key)(&pair.key) {
                 let mut position = (pair.mod_revision.0 as u64).to_be_bytes().to_vec();
                 position.extend_from_slice(&pair.key);
                 sorter.push(position, Vec::new())?;
@@ -232,6 +236,7 @@ impl Pass<'_> {
         let mut events = Vec::new();
         while from <= self.view.revision() {
             from = self.view.events(from, EVENTS_REVISIONS, EVENTS_LEN_BYTES, &mut events)?;
+            events.retain(|event| (self.has_key)(&event.kv.key));
             for event in events.drain(..) {
                 let record = record(event);
                 let sub = self.next_sub(record.revision())?;

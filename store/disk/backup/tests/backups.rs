@@ -44,8 +44,14 @@ fn events(view: &View) -> Vec<Event> {
 
 /// Exports a view into a file that has a name.
 fn saved(view: &View, now_ns: u64, dir: &Path) -> Backup {
-    let export =
-        Export { view, keyspace: Some("orders"), now_ns, scratch: dir, is_wanted: &|| true };
+    let export = Export {
+        view,
+        keyspace: Some("orders"),
+        now_ns,
+        scratch: dir,
+        is_wanted: &|| true,
+        has_key: &|_| true,
+    };
     let mut announced = 0;
     let bytes = export.write(|len_bytes| {
         announced = len_bytes;
@@ -302,6 +308,7 @@ fn an_export_that_nobody_wants_stops() {
         now_ns: 0,
         scratch: &std::env::temp_dir(),
         is_wanted: &|| false,
+        has_key: &|_| true,
     };
     let stopped = export.write(|_| Vec::new()).unwrap_err();
     assert!(matches!(stopped, ExportError::Unwanted));

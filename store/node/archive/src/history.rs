@@ -235,6 +235,16 @@ impl Snapshot {
     }
 }
 
+/// The keyspace of a segment or of a part of a snapshot. `None` for any other name, so also for one
+/// that leads into another folder.
+#[must_use]
+pub fn keyspace_of_object(name: &str) -> Option<GroupId> {
+    let (group, file) = name.strip_prefix("shards/")?.split_once('/')?;
+    let numbers = file.strip_suffix(".log").or(file.strip_suffix(".snapshot"))?;
+    let is_plain = numbers.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
+    Some(GroupId(group.parse().ok().filter(|_| is_plain)?).keyspace())
+}
+
 /// How the names of the objects with this number begin. Those with lower numbers sort before it.
 pub(crate) fn prefix(group: GroupId, number: u64) -> String {
     format!("shards/{}/{number:020}", group.0)

@@ -22,6 +22,8 @@ pub struct KeyChange {
     pub database: Option<u16>,
     /// Only with etcd keys: the revision, and the number of keys that it has deleted.
     pub revision: Option<(Revision, usize)>,
+    /// Only with etcd keys: how all these deleted keys begin.
+    pub prefix: Bytes,
 }
 
 /// What one revision has done to `key`. Without a key, only the deletion of several keys counts.
@@ -32,7 +34,16 @@ pub(crate) fn of_revision(at_ms: i64, events: &[Event], key: Option<&[u8]>) -> O
         None => (deleted > 1).then_some(EventKind::Delete)?,
     };
     let kind = if kind == EventKind::Delete { "deleted" } else { "changed" };
-    Some(KeyChange { at_ms, kind, database: None, revision: Some((events[0].revision(), deleted)) })
+    let revision = Some((events[0].revision(), deleted));
+    Some(KeyChange { at_ms, kind, database: None, revision, prefix: deleted_prefix(events) })
+}
+
+fn deleted_prefix(events: &[Event]) -> Bytes {
+    let deleted = events.iter().filter(|event| event.kind == EventKind::Delete);
+    let common = deleted.map(|event| &event.kv.key[..]).reduce(|common, key| {
+        &common[..common.iter().zip(key).take_while(|(left, right)| left == right).count()]
+    });
+    Bytes::copy_from_slice(common.unwrap_or_default())
 }
 
 /// Finds flushes, and the changes of a key, in the entries of a shard with Redis data.
@@ -62,7 +73,13 @@ impl<'a> RedisLog<'a> {
             if effect.database < DATABASES_MAX {
                 let at_ms = if position < end { prepared_ms } else { entry_ms };
                 if let Some((kind, database)) = self.kind(effect) {
-                    found(KeyChange { at_ms, kind, database: Some(database), revision: None });
+                    found(KeyChange {
+                        at_ms,
+                        kind,
+                        database: Some(database),
+                        revision: None,
+                        prefix: Bytes::new(),
+                    });
                 }
             } else if let Some((record, effects)) =
                 effect.change.key().zip(self.layout.prepared_effects(effect))

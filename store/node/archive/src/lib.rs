@@ -44,7 +44,7 @@ mod writer;
 
 pub use archiver::Archiver;
 pub use branch::{Branch, Header, Listing};
-pub use history::{History, Position, Window};
+pub use history::{History, Position, Window, keyspace_of_object};
 pub use interface::{
     Confirmed, Effect, Input, Job, JobId, LogRead, Outcome, Policy, Round, ShardState,
 };

@@ -111,6 +111,17 @@ impl Manifest {
         }
     }
 
+    /// Keeps only the keyspaces with these ids, each with its moments up to that time.
+    pub fn restrict(&mut self, keyspaces: &BTreeMap<GroupId, i64>) {
+        self.shards.retain(|group, history| {
+            let Some(until_ms) = keyspaces.get(&group.keyspace()) else { return false };
+            for span in &mut history.spans {
+                span.until_ms = span.until_ms.min(*until_ms);
+            }
+            true
+        });
+    }
+
     /// The slots that the histories come from, as far as they are at most this much older than the
     /// newest one.
     pub(crate) fn recent_slots(&self, age_ms: i64) -> BTreeSet<u64> {

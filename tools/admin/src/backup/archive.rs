@@ -51,8 +51,8 @@ pub(super) struct Archive<'a> {
     pub notifications: (u64, u64),
     pub fork: Option<String>,
     pub progress: ProgressBar,
-    /// Redis keys are left out unless this selects them, and if they expire before this time or
-    /// their moment.
+    /// Keys are left out unless this selects them. Redis keys also are if they expire before this
+    /// time or their moment.
     pub merge: Option<Merge>,
     pub cutoff_ms: i64,
     spaces: Cell<u64>,
@@ -236,7 +236,8 @@ impl<'a> Archive<'a> {
         let may_be_converted = has_catalog && all[0].declaration.data == Data::Redis;
         let is_ambiguous =
             all.iter().filter(|keyspace| keyspace.last_moment(at_ms).is_some()).count() > 1;
-        let metadata = (is_ambiguous || may_be_converted)
+        // An owner cannot read the catalog. Its manifest ends each keyspace at its replacement.
+        let metadata = (self.info.owned.is_none() && (is_ambiguous || may_be_converted))
             .then(|| self.metadata(at_ms))
             .transpose()?
             .unwrap_or_default();
@@ -399,6 +400,9 @@ impl<'a> Archive<'a> {
                     now_ns: kv.log_time_ns(),
                     scratch: self.scratch(),
                     is_wanted: &|| true,
+                    has_key: &|key| {
+                        self.merge.as_ref().is_none_or(|merge| merge.selection.contains(key))
+                    },
                 };
                 export.save(file.as_file()).map_err(failed)?;
             }

@@ -7,15 +7,16 @@ use crate::load::pages::{PairPages, pair_len_bytes};
 use quorate_command::failure::Failure;
 use quorate_control::jobs::Stop;
 use quorate_kv::{KeyValue, View};
-use quorate_membership::Merge;
+use quorate_membership::Selection;
 use quorate_redis_data::transfer::Counts;
 use quorate_table::TableError;
 use std::sync::Arc;
 
 pub(super) struct RestoredKeys<'a> {
     view: Arc<View>,
-    /// `None` for a new keyspace.
-    merge: Option<&'a Merge>,
+    selection: &'a Selection,
+    /// A merge must know the keys that had a lease, because it leaves them alone.
+    is_merged: bool,
     /// The selected keys without and with a lease, and their size.
     pub plain: u64,
     pub leased: u64,
@@ -24,19 +25,28 @@ pub(super) struct RestoredKeys<'a> {
 
 fn selected(
     view: &View,
-    merge: Option<&Merge>,
+    selection: &Selection,
 ) -> impl Iterator<Item = Result<KeyValue, TableError>> {
-    let is_selected =
-        move |pair: &KeyValue| merge.is_none_or(|merge| merge.selection.contains(&pair.key));
+    let is_selected = move |pair: &KeyValue| selection.contains(&pair.key);
     let pairs = view.pairs_at(view.revision()).expect("the newest revision needs no history");
     pairs.filter(move |pair| pair.as_ref().map_or(true, is_selected))
 }
 
 impl<'a> RestoredKeys<'a> {
-    pub fn new(view: &Arc<View>, merge: Option<&'a Merge>) -> Result<RestoredKeys<'a>, Failure> {
-        let mut keys =
-            RestoredKeys { view: view.clone(), merge, plain: 0, leased: 0, len_bytes: 0 };
-        for pair in selected(view, merge) {
+    pub fn new(
+        view: &Arc<View>,
+        selection: &'a Selection,
+        is_merged: bool,
+    ) -> Result<RestoredKeys<'a>, Failure> {
+        let mut keys = RestoredKeys {
+            view: view.clone(),
+            selection,
+            is_merged,
+            plain: 0,
+            leased: 0,
+            len_bytes: 0,
+        };
+        for pair in selected(view, selection) {
             let pair = pair.map_err(failed)?;
             keys.plain += u64::from(pair.lease.is_none());
             keys.leased += u64::from(pair.lease.is_some());
@@ -46,10 +56,9 @@ impl<'a> RestoredKeys<'a> {
     }
 
     async fn send_all(&self, mut pages: PairPages<'_>) -> Result<Counts, Stop> {
-        for pair in selected(&self.view, self.merge) {
+        for pair in selected(&self.view, self.selection) {
             let pair = pair.map_err(fatal)?;
-            // A merge must know the keys that had a lease, because it leaves them alone.
-            if pair.lease.is_none() || self.merge.is_some() {
+            if pair.lease.is_none() || self.is_merged {
                 pages.add(pair).await?;
             }
         }

@@ -3,11 +3,12 @@
 use super::archive::Archive;
 use super::moment::{self, show};
 use super::options::{Context, Origin};
+use super::selection::SelectedKeys;
 use quorate_archive::KeyChange;
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
 /// The flushes of several shards and databases are shown as one if they are this close.
@@ -20,7 +21,7 @@ const SAME_FLUSH_MS: i64 = 1000;
   quorate backup log redis cart:17
   quorate backup log default /config/limits --since '3d ago'
 
-A restore to a listed time shows the data just before that change. With etcd keys and without KEY, the list has the revisions that deleted several keys.")]
+A restore to a listed time shows the data just before that change. With etcd keys and without KEY, the list has the revisions that deleted several keys. These and each flush come with the command that undoes them.")]
 pub(crate) struct Args {
     /// A linearizable or sequential keyspace
     keyspace: String,
@@ -39,6 +40,34 @@ pub(crate) struct Args {
     origin: Origin,
 }
 
+struct Listed {
+    change: KeyChange,
+    /// The current name.
+    keyspace: String,
+    /// `FLUSHALL` has each one that had keys.
+    databases: BTreeSet<u16>,
+}
+
+impl Listed {
+    /// The command that undoes a flush or the deletion of several etcd keys, and as little else as
+    /// the flags allow.
+    fn undo_command(&self) -> Option<String> {
+        let Listed { change, keyspace, databases } = self;
+        if change.kind == "flushed" {
+            let database = databases.iter().copied().collect();
+            let keys = SelectedKeys { database, ..SelectedKeys::default() };
+            return Some(keys.undo_command(keyspace, &format!("--at {}", show(change.at_ms))));
+        }
+
+        let (revision, _) = change.revision.filter(|(_, deleted)| *deleted > 1)?;
+        let printable = change.prefix.iter().take_while(|byte| byte.is_ascii_graphic());
+        let prefix: String = printable.map(|byte| char::from(*byte)).collect();
+        let prefix = Some(prefix).filter(|prefix| !prefix.is_empty()).into_iter().collect();
+        let keys = SelectedKeys { prefix, ..SelectedKeys::default() };
+        Some(keys.undo_command(keyspace, &format!("--revision {}", revision.0 - 1)) + " --missing")
+    }
+}
+
 impl Args {
     pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
         let mut archive =
@@ -51,10 +80,14 @@ impl Args {
             eprintln!("there are earlier changes: use --until or --limit");
         }
 
+        // The command for another backup would need its flags.
+        let undo = |listed: &Listed| listed.undo_command().filter(|_| archive.is_of_cluster());
         if context.json {
-            let all = changes.iter().map(|&(KeyChange { at_ms, kind, database, revision }, ref name)| {
+            let all = changes.iter().map(|listed| {
+                let Listed { change, keyspace, databases } = listed;
+                let KeyChange { at_ms, kind, database, revision, .. } = *change;
                 let (revision, deleted) = revision.map(|(revision, deleted)| (revision.0, deleted)).unzip();
-                json!({ "at": show(at_ms), "unix_ms": at_ms, "change": kind, "keyspace": name, "database": database, "revision": revision, "deleted_keys": deleted })
+                json!({ "at": show(at_ms), "unix_ms": at_ms, "change": kind, "keyspace": keyspace, "database": database, "databases": databases, "revision": revision, "deleted_keys": deleted, "undo": undo(listed) })
             });
             return Ok(print_json(&all.collect::<serde_json::Value>())?);
         }
@@ -65,8 +98,9 @@ impl Args {
                 show(self.since)
             );
         }
-        let is_mixed = changes.iter().any(|(_, name)| *name != self.keyspace);
-        let row = |(change, name): &(KeyChange, String)| {
+        let is_mixed = changes.iter().any(|listed| listed.keyspace != self.keyspace);
+        let row = |listed: &Listed| {
+            let Listed { change, keyspace: name, .. } = listed;
             let place = match (change.database, change.revision) {
                 (Some(database), _) => format!("database {database}"),
                 (None, Some((revision, deleted @ 2..))) => {
@@ -80,15 +114,15 @@ impl Args {
                 change.kind.to_owned(),
                 place,
                 if is_mixed { format!("in what is now {name}") } else { String::new() },
+                undo(listed).map(|command| format!("to undo it: {command}")).unwrap_or_default(),
             ]
         };
         print_columns(&changes.iter().map(row).collect::<Vec<_>>());
         Ok(())
     }
 
-    /// The newest changes, oldest first, with the current names of their keyspaces, and whether
-    /// there are more.
-    fn search(&self, archive: &Archive<'_>) -> Result<(Vec<(KeyChange, String)>, bool), Failure> {
+    /// The newest changes, oldest first, and whether there are more.
+    fn search(&self, archive: &Archive<'_>) -> Result<(Vec<Listed>, bool), Failure> {
         let mut keyspaces = archive.all_named(&self.keyspace)?;
         keyspaces.retain(|keyspace| keyspace.declaration.level.has_leader());
         if keyspaces.is_empty() {
@@ -98,7 +132,7 @@ impl Args {
             )));
         }
 
-        let mut newest = BTreeMap::<(i64, u64), (KeyChange, String)>::new();
+        let mut newest = BTreeMap::<(i64, u64), Listed>::new();
         let mut count = 0;
         let mut has_more = false;
         let mut add = |mut change: KeyChange, name: &str| {
@@ -106,24 +140,26 @@ impl Args {
                 return;
             }
 
+            let mut databases: BTreeSet<u16> = change.database.into_iter().collect();
+
             // Each shard and database logs its own flush, but the operator gave one command.
             if change.kind == "flushed" {
                 let mut near = newest
                     .range((change.at_ms - SAME_FLUSH_MS, 0)..(change.at_ms + SAME_FLUSH_MS, 0));
                 let same = near
                     .next_back()
-                    .filter(|(_, (other, other_name))| {
-                        other.kind == change.kind && other_name == name
-                    })
+                    .filter(|(_, other)| other.change.kind == change.kind && other.keyspace == name)
                     .map(|(key, _)| *key);
-                if let Some((other, _)) = same.and_then(|key| newest.remove(&key)) {
-                    change.at_ms = change.at_ms.min(other.at_ms);
-                    change.database.take_if(|database| Some(*database) != other.database);
+                if let Some(other) = same.and_then(|key| newest.remove(&key)) {
+                    change.at_ms = change.at_ms.min(other.change.at_ms);
+                    change.database.take_if(|database| Some(*database) != other.change.database);
+                    databases.extend(other.databases);
                 }
             }
 
             count += 1;
-            newest.insert((change.at_ms, count), (change, name.to_owned()));
+            let keyspace = name.to_owned();
+            newest.insert((change.at_ms, count), Listed { change, keyspace, databases });
             if newest.len() > self.limit as usize {
                 newest.pop_first();
                 has_more = true;

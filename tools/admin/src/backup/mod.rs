@@ -1,6 +1,7 @@
 //! `quorate backup`: the continuous backup of a cluster, and restores to a moment.
 
 mod archive;
+mod connected;
 mod enable;
 mod keys;
 mod log;
@@ -9,6 +10,7 @@ mod options;
 mod patience;
 mod restore;
 mod restore_cluster;
+mod selection;
 mod status;
 mod verify;
 
@@ -27,7 +29,7 @@ use quorate_command::failure::Failure;
   quorate backup restore redis --at '2026-12-26 14:03:10' --in-place
   quorate backup verify
 
-These commands need the role root if access control is enabled. With --from, they read a backup without a cluster.")]
+With access control, these commands need the role root. The owner of a keyspace can use status, log and restore for it. With --from, they read a backup without a cluster.")]
 pub struct Args {
     #[command(subcommand)]
     command: Command,

@@ -3,9 +3,11 @@
 //! **Invariant:** the cluster changes only after all objects were read and verified.
 
 use super::archive::{Archive, Content};
+use super::connected;
 use super::keys::RestoredKeys;
 use super::moment::{self, show};
 use super::options::{Context, Origin};
+use super::selection::SelectedKeys;
 use crate::job::interrupted;
 use crate::keyspace::name;
 use crate::load::feeder::{Plan, declaration_of};
@@ -14,34 +16,30 @@ use crate::load::pages::Files;
 use crate::load::report::{Changes, Report};
 use bytes::Bytes;
 use clap::ArgGroup;
-use clap::builder::NonEmptyStringValueParser;
 use quorate_archive::ReadError;
 use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
 use quorate_management::{BackupInfo, JobInfo};
-use quorate_membership::{Merge, MergeMode, Selection};
-use quorate_node::declaration::{DEFAULT_GROUP, Data, Declarations, Keyspace};
+use quorate_membership::{Merge, MergeMode};
+use quorate_node::declaration::{DATABASES_MAX, DEFAULT_GROUP, Data, Declarations, Keyspace};
 use quorate_types::Revision;
 use serde_json::json;
 use std::path::PathBuf;
-
-/// The etcd keys of sagas, idempotency keys, rate limits and distributed transactions. Other
-/// systems have acted on them.
-const SERVICE_PREFIXES: [&str; 5] =
-    ["sagas/", "idempotency/", "idempotency-commands/", "limits/", "transactions/"];
 
 /// Restore a keyspace as it was at a moment: in its place, as a new keyspace, or into a file
 #[derive(clap::Args, Debug)]
 #[command(group(ArgGroup::new("destination").required(true)))]
 #[command(after_help = "Examples:
-  quorate backup restore redis --at '2026-12-26 14:03:10' --in-place
+  quorate backup restore redis --at '2026-12-26 14:03:10' --in-place --database 1
   quorate backup restore default --at '10m ago' --in-place --missing --prefix /registry/
   quorate backup restore orders --revision 4711 --as orders-before
   quorate backup restore redis --at '10m ago' --to-file dump.rdb
   quorate backup restore redis --from s3://backups/production --as production
 
 Clients see nothing until the cluster has all keys, and has compared them with the backup. --in-place then shows what would change, and asks. It never changes users, members, leases, or etcd keys with a lease.
+
+Before --in-place, stop the programs that cache keys, such as Kubernetes' controllers and Vault. They would act on what they remember, and can destroy the restored data.
 
 This command needs space in TMPDIR for up to three times the keyspace. A causal or eventual keyspace is restored from its last snapshot before the moment.")]
 pub(crate) struct Args {
@@ -53,7 +51,7 @@ pub(crate) struct Args {
     /// Restore etcd keys up to and including this revision
     #[arg(long, group = "moment")]
     revision: Option<i64>,
-    /// Undo the changes since then, while the keyspace serves its clients
+    /// Undo the changes since then. Stop the programs that cache keys first
     #[arg(long, group = "destination", requires = "moment")]
     in_place: bool,
     /// Create a keyspace with this name
@@ -66,12 +64,8 @@ pub(crate) struct Args {
     /// leader
     #[arg(long, conflicts_with_all = ["new_name", "to_file"])]
     missing: bool,
-    /// With --in-place: only the keys with this prefix; can be repeated
-    #[arg(long, conflicts_with_all = ["new_name", "to_file"], value_parser = NonEmptyStringValueParser::new())]
-    prefix: Vec<String>,
-    /// With --in-place: leave the keys with this prefix as they are; can be repeated
-    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["new_name", "to_file"], value_parser = NonEmptyStringValueParser::new())]
-    exclude: Vec<String>,
+    #[command(flatten)]
+    keys: SelectedKeys,
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
@@ -80,10 +74,22 @@ pub(crate) struct Args {
 
 impl Args {
     pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
+        let destination = self.origin.destination()?;
+        // A file needs no cluster.
+        let cluster = match self.to_file {
+            Some(_) => BackupInfo::default(),
+            None => context.runtime.block_on(context.api.get("/v1/backup"))?,
+        };
+        if let Some(owned) = &cluster.owned {
+            self.check_owner(owned, destination.is_some())?;
+        }
+        let is_root = cluster.owned.is_none();
         let present = self.find_present(context)?;
-        let mut archive =
-            Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
-        archive.merge = present.as_ref().map(|present| self.merge(present.data));
+        present.iter().try_for_each(|present| self.keys.check(present))?;
+
+        let mut archive = Archive::open(context, destination, self.origin.branch.as_deref())?;
+        let merge = self.merge(present.as_ref(), is_root);
+        archive.merge = Some(merge.clone());
         // A file keeps the keys that have expired since the moment. A cluster does not get them.
         archive.cutoff_ms = if self.to_file.is_some() { 0 } else { archive.info.unix_ms };
         archive.catch_up(&self.keyspace, self.at.unwrap_or(archive.info.unix_ms))?;
@@ -91,6 +97,7 @@ impl Args {
             .read(&archive, present.as_ref())
             .map_err(|failure| Failure::new(format!("{failure}. Nothing was changed")))?;
         archive.progress.finish_and_clear();
+        self.keys.check(&original)?;
 
         // A revision names the state exactly, so the operator wants it as it is.
         if let Report { incomplete: true, left_behind, .. } = content.report()
@@ -115,7 +122,12 @@ impl Args {
         if let Some(file) = &self.to_file {
             archive.save(&content, old, file)?;
             json["file"] = json!(file);
-            let report = Report { compared_with: None, ..content.report() };
+            let mut report = Report { compared_with: None, ..content.report() };
+            if let Content::Keys(kv) = &content {
+                let keys = RestoredKeys::new(&kv.view(), &merge.selection, false)?;
+                report.skipped = report.loaded - keys.plain - keys.leased;
+                report.loaded -= report.skipped;
+            }
             return context.print(
                 &format!("saved {what} in {}{}", file.display(), report.text()),
                 &report.json(&json),
@@ -129,15 +141,19 @@ impl Args {
             )));
         }
 
-        let has_backup =
-            context.runtime.block_on(context.api.get::<BackupInfo>("/v1/backup"))?.url.is_some();
+        let has_backup = cluster.url.is_some();
         if self.in_place && !has_backup && wanted.data == Data::Keys {
             eprintln!("warning: the cluster has no continuous backup, so this cannot be undone");
         }
-        let loading = self.load(context, &what, &wanted, archive.merge.clone(), &content);
+        if self.in_place {
+            let warning = connected::warning(&context.api, &wanted.name, is_root);
+            eprintln!("{}", context.runtime.block_on(warning));
+        }
+        let loading = self.load(context, &what, &wanted, &merge, is_root, &content);
         let (report, job) = context.runtime.block_on(loading)?;
 
         json["keyspace"] = json!(wanted.name);
+        json["preview"] = json!(job.preview);
         json["undo_at"] = json!(job.unchanged_ms.filter(|_| has_backup).map(show));
         json["undo_revision"] = json!(job.unchanged_revision.filter(|_| has_backup));
 
@@ -174,22 +190,34 @@ impl Args {
         }
     }
 
-    /// The prefixes of services that an undo of etcd keys leaves out: all that `--prefix` does not
-    /// name.
-    fn skipped_services(&self) -> impl Iterator<Item = &'static str> {
-        SERVICE_PREFIXES
-            .into_iter()
-            .filter(|service| !self.prefix.iter().any(|prefix| prefix.starts_with(service)))
+    /// Refuses what only root may do. The nodes refuse it, too, but only after the backup was read.
+    fn check_owner(&self, owned: &[String], is_foreign: bool) -> Result<(), Failure> {
+        let text = if is_foreign {
+            "only root can restore with --from: leave it out to use the backup of the cluster"
+        } else if self.new_name.is_some() {
+            "only root can create a keyspace: use --in-place or --to-file"
+        } else if !owned.contains(&self.keyspace) {
+            "only root and the owners of a keyspace can restore it"
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(format!("permission denied: {text}")))
     }
 
-    fn merge(&self, data: Data) -> Merge {
-        let prefixes = self.prefix.iter().cloned().map(Bytes::from).collect();
-        let services = self.skipped_services().filter(|_| data == Data::Keys).map(Bytes::from);
-        let excluded = self.exclude.iter().cloned().map(Bytes::from).chain(services).collect();
-        Merge {
-            mode: if self.missing { MergeMode::Missing } else { MergeMode::Undo },
-            selection: Selection { databases: Vec::new(), prefixes, excluded },
+    /// `present` is the keyspace that is restored in place.
+    fn merge(&self, present: Option<&Keyspace>, is_root: bool) -> Merge {
+        let mut selection = self.keys.selection();
+        match present.map(|present| present.data) {
+            Some(Data::Keys) => {
+                selection.excluded.extend(self.keys.skipped_services().map(Bytes::from));
+            }
+            // With a selection, functions stay. An owner may not send any.
+            Some(Data::Redis) if !is_root && selection.databases.is_empty() => {
+                selection.databases.extend(0..DATABASES_MAX);
+            }
+            _ => {}
         }
+        Merge { mode: if self.missing { MergeMode::Missing } else { MergeMode::Undo }, selection }
     }
 
     /// The declaration of a new keyspace. Only under its old name does it get the database numbers.
@@ -208,13 +236,16 @@ impl Args {
         context: &Context,
         what: &str,
         wanted: &Keyspace,
-        merge: Option<Merge>,
+        merge: &Merge,
+        is_root: bool,
         content: &Content,
     ) -> Result<(Report, JobInfo), Failure> {
         let plans = |len_bytes| {
-            let mut plan =
-                Plan::new(format!("the backup of {what}"), wanted, merge.clone(), len_bytes)?;
-            plan.request.load.is_approved = self.confirmation.yes || !self.in_place;
+            let merge = self.in_place.then(|| merge.clone());
+            let mut plan = Plan::new(format!("the backup of {what}"), wanted, merge, len_bytes)?;
+            // The nodes check the quota of an owner when they get its approval.
+            plan.request.load.is_approved = is_root && (self.confirmation.yes || !self.in_place);
+            plan.confirmation = self.confirmation;
             plan.request.keeps_rights = wanted.name == self.keyspace;
             Ok::<_, Failure>(vec![plan])
         };
@@ -227,6 +258,9 @@ impl Args {
                         "warning: locks and finished jobs in Redis keys come back, too, with their old deadlines"
                     );
                 }
+                if !is_root {
+                    report.left_behind.push("functions, and the positions of consumers".to_owned());
+                }
                 let plans = plans(file.memory_bytes.iter().sum())?;
                 jobs::run(
                     &context.api,
@@ -237,7 +271,7 @@ impl Args {
                 .await?
             }
             Content::Keys(kv) => {
-                let mut keys = RestoredKeys::new(&kv.view(), merge.as_ref())?;
+                let mut keys = RestoredKeys::new(&kv.view(), &merge.selection, self.in_place)?;
                 report.skipped = report.loaded - keys.plain;
                 report.loaded = keys.plain;
                 let done =
@@ -246,7 +280,7 @@ impl Args {
                 let leased = counted(keys.leased.max(done[0].skipped) as usize, "key", "keys");
                 report.left_behind.push(format!("users, leases, and {leased} with a lease"));
                 if self.in_place {
-                    let services = self.skipped_services().collect::<Vec<_>>().join(" ");
+                    let services = self.keys.skipped_services().collect::<Vec<_>>().join(" ");
                     report.left_behind.push(format!("the records of services in {services}"));
                 }
                 done
@@ -281,14 +315,7 @@ impl Args {
             Some(revision) => format!("--revision {revision}"),
             None => format!("--at {}", show(job.unchanged_ms.unwrap_or_default())),
         };
-        let mut command = format!("quorate backup restore {name} {moment} --in-place");
-        for (flag, prefixes) in [("prefix", &self.prefix), ("exclude", &self.exclude)] {
-            command.extend(
-                prefixes
-                    .iter()
-                    .map(|prefix| format!(" --{flag} '{}'", prefix.replace('\'', r"'\''"))),
-            );
-        }
+        let command = self.keys.undo_command(name, &moment);
         format!("to undo this, and all later writes to the selected keys: {command}")
     }
 

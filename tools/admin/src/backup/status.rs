@@ -49,7 +49,10 @@ impl Args {
 /// Describes the keyspaces of which the bucket has no recent moment. No node reports a shard
 /// without a leader.
 fn late_keyspaces(context: &Context, archive: &mut Archive<'_>) -> Result<Vec<String>, Failure> {
-    let serving = context.runtime.block_on(context.api.list())?.keyspaces;
+    let mut serving = context.runtime.block_on(context.api.list())?.keyspaces;
+    if let Some(owned) = &archive.info.owned {
+        serving.retain(|keyspace| owned.contains(&keyspace.name));
+    }
     let last_ms =
         |manifest: &Manifest, id: u32| manifest.keyspace(GroupId(id))?.last_moment(i64::MAX);
     // One may have been created a moment ago.

@@ -6,6 +6,7 @@ use super::failed;
 use crate::api::{Api, ApiRequest, decoded, repeated};
 use bytes::Bytes;
 use indicatif::ProgressBar;
+use quorate_command::confirmation::Confirmation;
 use quorate_command::connection::block_on;
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, progress_line};
@@ -31,6 +32,8 @@ pub(crate) struct Plan {
     /// The databases of the source that it gets, with their numbers here. The two after those of
     /// clients have the functions and the scripts.
     pub databases: BTreeMap<u16, u16>,
+    /// Answers the question of a job that is not approved at its start.
+    pub confirmation: Confirmation,
 }
 
 impl Plan {
@@ -55,7 +58,11 @@ impl Plan {
         let code_databases = if keyspace.level.has_leader() { 2 } else { 0 };
         let databases =
             (0..DATABASES_MAX + code_databases).map(|number| (number, number)).collect();
-        Ok(Plan { request: LoadRequest { load, keeps_rights: false, cluster: None }, databases })
+        Ok(Plan {
+            request: LoadRequest { load, keeps_rights: false, cluster: None },
+            databases,
+            confirmation: Confirmation { yes: false },
+        })
     }
 }
 
@@ -103,7 +110,7 @@ async fn post(
 impl<'a> Feeder<'a> {
     pub async fn start(
         api: &'a Api,
-        Plan { request, databases }: Plan,
+        Plan { request, databases, .. }: Plan,
     ) -> Result<Feeder<'a>, Failure> {
         let started = repeated(async || {
             post(api, "/v1/loads", request.encoded().into(), TIMEOUT, true).await

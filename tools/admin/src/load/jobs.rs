@@ -3,8 +3,8 @@
 
 use super::feeder::{Feeder, Plan};
 use super::on_thread;
-use super::report::Changes;
 use crate::api::{Api, repeated};
+use crate::preview;
 use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_control::jobs::{Feed, Stop};
@@ -28,6 +28,8 @@ struct Started<'a> {
     fed_attempt: u32,
     is_sealed: bool,
     is_approved: bool,
+    confirmation: Confirmation,
+    has_previewed: bool,
 }
 
 /// Runs the jobs until all are done. If `interrupted` ends before they have their data, they are
@@ -62,9 +64,17 @@ async fn drive<'a>(
 ) -> Result<(), Failure> {
     for plan in plans {
         let is_approved = plan.request.load.is_approved;
+        let confirmation = plan.confirmation;
         let feeder = Feeder::start(api, plan).await?;
         eprintln!("job {}: {}", feeder.job.id, feeder.job.summary);
-        jobs.push(Started { feeder, fed_attempt: 0, is_sealed: false, is_approved });
+        jobs.push(Started {
+            feeder,
+            fed_attempt: 0,
+            is_sealed: false,
+            is_approved,
+            confirmation,
+            has_previewed: false,
+        });
     }
     loop {
         let mut waiting = Vec::new();
@@ -97,6 +107,15 @@ impl Started<'_> {
             {
                 line.suspend(|| eprintln!("job {id}: {note}"));
             }
+
+            // A job that needs no answer has its whole preview when it begins to write.
+            let is_writing =
+                matches!(job.phase, JobPhase::Fencing | JobPhase::Finishing | JobPhase::Done);
+            if is_writing && job.preview.is_some() && !self.has_previewed {
+                line.suspend(|| eprintln!("{}", preview::describe(job, "change")));
+                self.has_previewed = true;
+            }
+
             match job.phase {
                 JobPhase::Done => return Ok(false),
                 JobPhase::Failed => {
@@ -120,15 +139,23 @@ impl Started<'_> {
 
     async fn ask(&mut self) -> Result<(), Failure> {
         let job = &self.feeder.job;
-        let changes = Changes::of(std::slice::from_ref(job)).text();
-        let question = format!(
-            "Keys that would change in keyspace {}: {changes}.\nClients keep writing until you answer, so these numbers can grow.",
-            job.keyspaces.join(", ")
-        );
+        let mut question = preview::describe(job, "would change");
+        question.extend(job.note.iter().map(|note| format!("\nNote: {note}")));
+
         self.feeder.line.finish_and_clear();
-        on_thread(move || Confirmation { yes: false }.ask(&question)).await?;
+        if self.confirmation.yes {
+            eprintln!("{question}");
+        } else {
+            question += "\nClients keep writing until you answer, so these numbers can grow.";
+            on_thread(move || Confirmation { yes: false }.ask(&question)).await?;
+        }
+        self.has_previewed = true;
+
         // If the attempt has ended meanwhile, the next one asks again.
-        self.is_approved = self.feeder.request(Feed::Approve).await?.is_none();
+        match self.feeder.request(Feed::Approve).await? {
+            Some(Stop::Fail(reason)) => return Err(Failure::new(reason)),
+            refusal => self.is_approved = refusal.is_none(),
+        }
         self.feeder.line.reset();
         Ok(())
     }
@@ -149,6 +176,9 @@ impl Started<'_> {
         };
         // If the attempt has ended meanwhile, the record of the job says why.
         let refusal = self.feeder.request(feed).await?;
+        if let Some(Stop::Fail(reason)) = refusal {
+            return Err(Failure::new(reason));
+        }
         self.is_sealed = sent.is_ok() && refusal.is_none();
         Ok(())
     }

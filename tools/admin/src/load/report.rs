@@ -1,9 +1,9 @@
 //! The report that each restore and each import ends with.
 
+pub(crate) use crate::preview::Changes;
 use quorate_backup::ValueFile;
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, print_json};
-use quorate_management::JobInfo;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -26,29 +26,6 @@ pub(crate) struct Report {
     pub left_behind: Vec<String>,
     /// What a serving keyspace has had.
     pub changes: Option<Changes>,
-}
-
-#[derive(Clone, Copy, Default, Serialize)]
-pub(crate) struct Changes {
-    created: u64,
-    changed: u64,
-    deleted: u64,
-}
-
-impl Changes {
-    pub fn of(jobs: &[JobInfo]) -> Changes {
-        let sum = |count: fn(&JobInfo) -> u64| jobs.iter().map(count).sum();
-        Changes {
-            created: sum(|job| job.created),
-            changed: sum(|job| job.changed),
-            deleted: sum(|job| job.deleted),
-        }
-    }
-
-    pub fn text(self) -> String {
-        let [created, changed, deleted] = [self.created, self.changed, self.deleted].map(grouped);
-        format!("{created} created, {changed} changed, {deleted} deleted")
-    }
 }
 
 impl Report {

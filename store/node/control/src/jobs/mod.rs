@@ -18,6 +18,7 @@
 //! | `runner`, `calls`, `stop` | what all runners share |
 //! | `create`, `transfer`, `load`, `replace`, `recover` | the steps of each kind of job |
 //! | `fences`, `loader`, `keys` | fence a keyspace, and fill one with Redis data or etcd keys |
+//! | `owner` | limits the loads of users other than root |
 //! | `holders` | checks that a new keyspace hides no keys |
 //! | `feed`, `delivery` | take the data of a command, on any node |
 //! | `restore`, `merge` | write loaded Redis data or etcd keys into a keyspace that serves clients |
@@ -37,6 +38,7 @@ mod loader;
 mod merge;
 mod orders;
 mod overlap;
+mod owner;
 mod recover;
 mod replace;
 mod restore;
@@ -48,6 +50,7 @@ pub use delivery::Delivery;
 pub use feed::{Feed, FeedPlan, FeedRequest, plan_feed};
 pub(crate) use fit::is_backed_up;
 pub use orders::{JobRefusal, Started, cancel, start};
+pub use owner::{check_owner_feed, check_owner_load, check_owner_quota};
 pub use recover::describe_obstacle;
 pub use restore::RestoreLimits;
 pub use stop::Stop;
