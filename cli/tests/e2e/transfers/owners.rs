@@ -11,7 +11,7 @@ use quorate_kv::{Copied, KeyValue};
 use quorate_management::{KeyspaceInfo, LoadRequest};
 use quorate_membership::{Load, Merge, MergeMode, Selection};
 use quorate_node::declaration::Data;
-use quorate_redis_data::transfer::{Counts, Values};
+use quorate_redis_data::transfer::{Check, Counts, Summary, Values};
 use quorate_redis_data::value::{StreamChange, StreamCounters, StreamId, StringEncoding};
 use quorate_redis_data::{Change, Effect, Expiry};
 use quorate_types::codec::Codec;
@@ -154,8 +154,11 @@ impl Attacker {
     }
 
     fn send(&self, database: u16, change: Change) -> String {
-        let effects = vec![Effect { database, change }];
-        self.feed(Feed::Values(Values { effects, checks: Vec::new(), is_absolute: true }))
+        self.send_page(0, vec![Effect { database, change }], Vec::new())
+    }
+
+    fn send_page(&self, position: u64, effects: Vec<Effect>, checks: Vec<Check>) -> String {
+        self.feed(Feed::Values(Values { effects, checks, is_absolute: true, position }))
     }
 }
 
@@ -209,9 +212,24 @@ fn forged_orders_and_pages_are_refused() {
     assert!(attacker.feed(Feed::Seal(counts)).contains("invalid"));
     assert!(attacker.send(0, string("large".to_owned(), 3 << 20)).contains("1.5 MiB"));
 
-    assert_eq!(attacker.send(0, add(StreamId { ms: 9, number: 0 })), ACCEPTED);
+    // No node could load a stream with an entry above its last id.
     let lower = StreamCounters { last: StreamId::MIN, last_deleted: StreamId::MIN, added: 1 };
-    assert!(attacker.send(0, stream(StreamChange::SetCounters(lower))).contains("differs"));
+    let changes = [
+        Change::Delete { key: key() },
+        add(StreamId { ms: 9, number: 0 }),
+        stream(StreamChange::SetCounters(lower)),
+    ];
+    let effects = changes.map(|change| Effect { database: 0, change }).into();
+    let summary = Some(Summary { len: 1, digest: None, left_ms: None });
+    let checks = vec![Check { database: 0, key: key(), summary }];
+    assert_eq!(attacker.send_page(0, effects, checks), ACCEPTED);
+
+    let mut counts = Counts { keys: vec![0; 16], expiring: vec![0; 16] };
+    counts.keys[0] = 1;
+    assert_eq!(attacker.feed(Feed::Seal(counts)), ACCEPTED);
+    let line = format!("GET /v1/jobs/{}", attacker.job);
+    wait_until("the job fails", || attacker.web.send(&line, "").body.contains("differs"));
+    attacker.begin();
 
     // The job is not that of another tenant, even with its token.
     let other = Web::as_user(cluster.endpoint(0), "bank");
@@ -232,18 +250,13 @@ fn loaded_keys_count_for_the_quota_whatever_size_is_claimed() {
 
     let mut attacker = Attacker::new(&cluster, "carts");
     attacker.begin();
-    assert!(accepted(&|number| attacker.send(0, string(number.to_string(), LEN_BYTES))) >= 4);
+    let page = |number: usize| {
+        let effects =
+            vec![Effect { database: 0, change: string(number.to_string(), 3 * LEN_BYTES) }];
+        attacker.send_page(number as u64, effects, Vec::new())
+    };
+    assert!(accepted(&page) >= 4);
     attacker.cancel();
-
-    // The keyspace grows after the last page.
-    attacker.begin();
-    assert_eq!(attacker.send(0, string("loaded".to_owned(), 3 * LEN_BYTES)), ACCEPTED);
-    let mut redis = Redis::log_in(&cluster, 0, "shop");
-    redis.check(&format!("SETRANGE present {} x", 3 * LEN_BYTES), "Integer");
-    wait_until("the node measures it", || {
-        attacker.send(0, string("a".into(), 1)).contains("quota")
-    });
-    assert!(attacker.feed(Feed::Approve).contains("quota"));
 
     let mut attacker = Attacker::new(&cluster, "shop");
     attacker.begin();

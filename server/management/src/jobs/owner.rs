@@ -9,7 +9,9 @@ use crate::request::failed;
 use axum::body::Body;
 use http::StatusCode;
 use http::request::Parts;
-use quorate_control::jobs::{Feed, FeedRequest, Stop, check_owner_feed, check_owner_quota};
+use quorate_control::jobs::{
+    Feed, FeedRequest, Stop, check_owner_feed, check_owner_pages, check_owner_quota,
+};
 use quorate_driver::{Handle, without_client};
 use quorate_front_end::gate::Caller;
 use quorate_front_end::http_request::{body_of, to_parse};
@@ -101,8 +103,7 @@ async fn pass_on(
     };
 
     let adds_data = match &feed {
-        Feed::Values(values) => !values.effects.is_empty(),
-        Feed::Pairs(_) | Feed::Seal(_) | Feed::Approve => true,
+        Feed::Values(_) | Feed::Pairs(_) | Feed::Seal(_) | Feed::Approve => true,
         Feed::Check(_) | Feed::Progress { .. } | Feed::Stop(_) => false,
     };
     if adds_data && let Err(stop) = check_quota(&server.handle, keyspace, id).await {
@@ -141,5 +142,5 @@ async fn check_quota(handle: &Handle, keyspace: &Keyspace, id: JobId) -> Result<
         let own = shard_bytes.iter().filter(|(shard, _)| Some(shard.keyspace()) == id);
         own.map(|(_, len_bytes)| len_bytes).sum()
     });
-    check_owner_quota(present_bytes, loaded_bytes, quota.0)
+    check_owner_pages(present_bytes, loaded_bytes, quota.0)
 }

@@ -142,8 +142,12 @@ impl Args {
         }
 
         let has_backup = cluster.url.is_some();
-        if self.in_place && !has_backup && wanted.data == Data::Keys {
+        if self.in_place && !has_backup {
             eprintln!("warning: the cluster has no continuous backup, so this cannot be undone");
+        } else if self.in_place && !wanted.level.has_leader() {
+            eprintln!(
+                "warning: the backup has only snapshots of this keyspace, so later writes to the selected keys are lost for good"
+            );
         }
         if self.in_place {
             let warning = connected::warning(&context.api, &wanted.name, is_root);
@@ -259,7 +263,7 @@ impl Args {
                     );
                 }
                 if !is_root {
-                    report.left_behind.push("functions, and the positions of consumers".to_owned());
+                    report.left_behind.push("functions".to_owned());
                 }
                 let plans = plans(file.memory_bytes.iter().sum())?;
                 jobs::run(
@@ -299,17 +303,14 @@ impl Args {
     /// How an undo is undone.
     fn undo_advice(
         &self,
-        Keyspace { name, level, id, data, .. }: &Keyspace,
+        Keyspace { name, level, .. }: &Keyspace,
         job: &JobInfo,
         has_backup: bool,
     ) -> String {
-        if !has_backup && (*data == Data::Keys || self.missing) {
+        if !has_backup {
             return "without a continuous backup, this cannot be undone".to_owned();
-        } else if !has_backup || !level.has_leader() {
-            return format!(
-                "to undo this: within a day, delete {name}, and run `quorate keyspace undelete {name} --id {}`",
-                id.0
-            );
+        } else if !level.has_leader() {
+            return format!("`quorate backup status` lists the other snapshots of {name}");
         }
         let moment = match job.unchanged_revision {
             Some(revision) => format!("--revision {revision}"),

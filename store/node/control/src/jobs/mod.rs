@@ -50,7 +50,7 @@ pub use delivery::Delivery;
 pub use feed::{Feed, FeedPlan, FeedRequest, plan_feed};
 pub(crate) use fit::is_backed_up;
 pub use orders::{JobRefusal, Started, cancel, start};
-pub use owner::{check_owner_feed, check_owner_load, check_owner_quota};
+pub use owner::{check_owner_feed, check_owner_load, check_owner_pages, check_owner_quota};
 pub use recover::describe_obstacle;
 pub use restore::RestoreLimits;
 pub use stop::Stop;

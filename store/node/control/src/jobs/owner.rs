@@ -1,7 +1,7 @@
 //! What the owner of a keyspace may ask of a load. Unlike root, an owner is not trusted.
 //!
-//! **Invariant:** such a job changes only selected keys of that keyspace. These and the loaded keys
-//! together fit in its quota, as measured on the nodes.
+//! **Invariant:** such a job changes only selected keys of that keyspace. What it stores is bounded
+//! by the quota, as measured on the nodes.
 //!
 //! Source: ADR 83.
 
@@ -112,7 +112,27 @@ pub fn check_owner_feed(
     }
 }
 
-/// Checks the size of a keyspace and of the keys that its owner has loaded.
+/// Checks the size of a keyspace with Redis data, and of the pages that its owner has staged. The job
+/// checks the size of the result.
+///
+/// # Errors
+/// One of them is far above the quota.
+pub fn check_owner_pages(
+    present_bytes: u64,
+    staged_bytes: u64,
+    quota_bytes: u64,
+) -> Result<(), Stop> {
+    // A page has the name of a key in each of its effects, and in its check.
+    const FACTOR: u64 = 3;
+    if present_bytes.max(staged_bytes) / FACTOR <= quota_bytes {
+        return Ok(());
+    }
+    Err(Stop::Fail(format!(
+        "the keys do not fit in the quota of {quota_bytes} bytes. Nothing was changed: select fewer keys, or ask root"
+    )))
+}
+
+/// Checks the size of a keyspace and of the etcd keys that its owner has loaded.
 ///
 /// # Errors
 /// They exceed the quota together.

@@ -255,7 +255,10 @@ impl Group {
             |wanted: &Wanted| (wanted.check.database, &wanted.check.key) == (key.0, &key.1);
         if !self.current.as_ref().is_some_and(is_same) {
             self.end_key(found);
-            self.current = self.keys.remove(&key);
+            // Any other effect would change the present value, instead of replacing it.
+            if matches!(effect.change, Change::Delete { .. } | Change::PutString { .. }) {
+                self.current = self.keys.remove(&key);
+            }
             let Some(wanted) = &self.current else { return };
             let (database, key) = key;
             found.push(Found::Key { database, key, existed: wanted.exists, exists: true });
