@@ -5,6 +5,7 @@ use crate::harness::redis::Redis;
 use crate::transfers::loads::{backed_up, changes, quorate};
 use quorate_resp::Reply;
 use serde_json::{Value, json};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A cluster with the keyspace `carts`.
@@ -54,8 +55,7 @@ fn a_difference_appears_at_once_in_all_shards_and_clients_keep_what_they_have() 
     let id = keyspace_id(&cluster);
 
     let is_done = AtomicBool::new(false);
-    let until_done = |node, check: fn(&mut Redis)| {
-        let mut redis = open(&cluster, node);
+    let until_done = |mut redis: Redis, check: fn(&mut Redis)| {
         while !is_done.load(Ordering::Relaxed) {
             check(&mut redis);
         }
@@ -70,12 +70,14 @@ fn a_difference_appears_at_once_in_all_shards_and_clients_keep_what_they_have() 
         assert_eq!(values.len(), 1, "a reader has seen a part of the undo");
     };
 
+    let [reader, writer, mut worker] = [1, 2, 1].map(|node| open(&cluster, node));
     let (report, shows_parts) = std::thread::scope(|scope| {
-        scope.spawn(|| until_done(1, reads_one_state));
-        scope.spawn(|| until_done(2, |redis| redis.check("SET other 1", "OK")));
-        scope.spawn(|| open(&cluster, 1).check("BLPOP cart:queue 120", "job"));
+        scope.spawn(|| until_done(reader, reads_one_state));
+        scope.spawn(|| until_done(writer, |redis| redis.check("SET other 1", "OK")));
+        scope.spawn(|| worker.check("BLPOP cart:queue 120", "job"));
 
-        let undone = scope.spawn(|| undo(&cluster, &format!("--at {at} --prefix cart:"))).join();
+        let options = format!("--at {at} --prefix cart:");
+        let undone = catch_unwind(AssertUnwindSafe(|| undo(&cluster, &options)));
         is_done.store(true, Ordering::Relaxed);
         undone.unwrap()
     });

@@ -127,7 +127,7 @@ fn a_safe_page_leaves_a_sound_shard() {
 
         for _ in 0..30 {
             let effects = vec![Effect { database: 0, change: change(rng) }];
-            let page = Values { effects, checks: Vec::new(), is_absolute: true };
+            let page = Values { effects, is_absolute: true, ..Values::default() };
             let mut applied = Vec::new();
             if rng.chance(1, 4) {
                 applied = run(&mut leader, pick(rng, &COMMANDS));

@@ -353,7 +353,7 @@ fn load(
                 return Ok(Step::Fence(loader));
             }
             Pass::CopyChecked | Pass::Compare | Pass::Follow | Pass::Final => {
-                loader.begin(Pass::Follow)
+                loader.begin(Pass::Follow);
             }
         }
     }
