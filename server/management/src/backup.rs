@@ -116,6 +116,8 @@ pub struct BackupInfo {
     pub encrypted: bool,
     /// The time of the cluster, in milliseconds since 1970.
     pub unix_ms: i64,
+    /// Whether the clocks of most members show this time.
+    pub is_time_agreed: bool,
     /// The keyspaces that the user owns, and can restore. `None` for root. Only root sees the URLs.
     pub owned: Option<Vec<String>>,
 }
@@ -191,6 +193,7 @@ async fn for_owner<T>(
 fn info(server: &Server, owned: Option<&Owned>) -> Response {
     let mut info = BackupInfo {
         unix_ms: server.handle.unix_ms(),
+        is_time_agreed: server.handle.is_time_agreed(),
         owned: owned.map(Owned::names),
         ..BackupInfo::default()
     };

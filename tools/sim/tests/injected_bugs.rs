@@ -37,6 +37,8 @@ struct Hunt {
     broken_link: bool,
     low_disks: bool,
     feature: Option<Feature>,
+    /// Adds a continuous backup to that feature.
+    backup: bool,
     stale_reads: bool,
     catalog: bool,
     faults: &'static [FaultClass],
@@ -58,6 +60,7 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
         broken_link: false,
         low_disks: false,
         feature: None,
+        backup: false,
         stale_reads: false,
         catalog: false,
         faults: &[],
@@ -112,7 +115,7 @@ const fn on_placed_groups(bug: Bug, seeds: u64) -> Hunt {
 }
 
 const fn with_backup(bug: Bug, seeds: u64) -> Hunt {
-    Hunt { feature: Some(Feature::Backup), ..cross_shard(bug, seeds) }
+    Hunt { backup: true, ..cross_shard(bug, seeds) }
 }
 
 const fn with_stale_reads(bug: Bug, seeds: u64) -> Hunt {
@@ -372,6 +375,13 @@ const HUNTS: &[Hunt] = &[
     with_backup(bugs::BACKUP_NAME_REUSED, 200),
     with_backup(bugs::BACKUP_EXPIRED_EARLY, 200),
     with_backup(bugs::BACKUP_TIME_OF_UPLOAD, 200),
+    with_backup(bugs::LEADER_TRUSTS_OWN_CLOCK, 200),
+    Hunt { backup: true, ..in_jobs(bugs::REPLACED_SHARDS_IGNORED, 100, &[Workload::Register]) },
+    Hunt {
+        backup: true,
+        redis: false,
+        ..in_jobs(bugs::HALF_A_JOB_RESTORED, 400, &[Workload::Register])
+    },
     with_bad_leaders(bugs::STUCK_LEADER_STAYS, 50),
     with_bad_leaders(bugs::RESIGNED_LEADER_CAMPAIGNS, 100),
     with_bad_leaders(bugs::RESIGNED_LEADER_PREFERRED, 400),
@@ -530,7 +540,7 @@ fn options(hunt: &Hunt) -> DrawOptions {
         stale_reads: hunt.stale_reads,
         low_disks: hunt.low_disks,
         catalog: Some(hunt.catalog),
-        ..DrawOptions::with(hunt.feature)
+        ..DrawOptions::with(hunt.feature.into_iter().chain(hunt.backup.then_some(Feature::Backup)))
     };
     if !hunt.faults.is_empty() {
         options.faults = hunt.faults.iter().copied().collect();

@@ -7,6 +7,7 @@ pub(crate) mod imports;
 pub(crate) mod jobs;
 pub(crate) mod large_restores;
 pub(crate) mod loads;
+pub(crate) mod moments;
 pub(crate) mod owners;
 pub(crate) mod redis_files;
 pub(crate) mod releases;

@@ -409,7 +409,7 @@ impl Archiver {
             shards: self
                 .writers
                 .iter_mut()
-                .map(|(group, writer)| (*group, writer.publish(self.slot)))
+                .filter_map(|(group, writer)| Some((*group, writer.publish(self.slot)?)))
                 .collect(),
         };
         for group in std::mem::take(&mut self.ended) {

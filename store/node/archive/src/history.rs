@@ -7,6 +7,8 @@ use quorate_node::{Causes, Split};
 use quorate_types::{GroupId, LogIndex, Revision, StateHash, Term, bug, layout, reach};
 use std::collections::BTreeMap;
 
+/// A history lists this many periods without an agreed time. Earlier ones are joined.
+const DOUBTS_MAX: usize = 8;
 const TOMBSTONE: (Term, u64) = (Term(u64::MAX), 0);
 
 /// The objects of a shard, or of a whole keyspace without a leader.
@@ -18,6 +20,10 @@ pub struct History {
     pub(crate) version: (Term, u64),
     /// The newest declaration of the keyspace. Only the first shard has it.
     pub(crate) declaration: String,
+    /// The lineage of the keyspace, which a conversion keeps. Only the first shard has it.
+    pub(crate) lineage: GroupId,
+    /// The moments at which the leader knew no time that most clocks showed, oldest first.
+    pub(crate) doubts: Vec<Window>,
     /// The split that has created the shard, if one has, and its own. By child.
     pub(crate) splits: BTreeMap<usize, Split>,
     /// Oldest first. There are gaps between them.
@@ -88,10 +94,11 @@ pub struct Window {
 }
 
 layout! {
-    struct History { group, version, declaration, splits, spans, writers, slot, run_ms, lost }
+    struct History { group, version, declaration, lineage, doubts, splits, spans, writers, slot, run_ms, lost }
     struct Span { snapshots, end, last, causes, hash, until_ms, logged_bytes }
     struct Snapshot { number, id, parts, len_bytes, at_ms, run_ms, complete_ms, index, revision, causes, logged_bytes }
     struct Position { index, term }
+    struct Window { from_ms, until_ms }
 }
 
 impl Window {
@@ -177,6 +184,23 @@ impl History {
         let end = self.spans.last().map_or(0, |last| last.end + 1);
         self.spans.pop_if(|last| last.window().is_none());
         self.spans.push(Span { end, ..span });
+    }
+
+    /// Notes that the times between these two, in any order, may be wrong.
+    pub(crate) fn doubt(&mut self, one_ms: i64, other_ms: i64) {
+        self.doubts.push(Window { from_ms: one_ms.min(other_ms), until_ms: one_ms.max(other_ms) });
+        self.doubts.sort_by_key(|doubt| doubt.from_ms);
+        self.doubts.dedup_by(|next, last| {
+            let overlaps = next.from_ms <= last.until_ms;
+            if overlaps {
+                last.until_ms = last.until_ms.max(next.until_ms);
+            }
+            overlaps
+        });
+        if self.doubts.len() > DOUBTS_MAX {
+            let oldest = self.doubts.remove(0);
+            self.doubts[0].from_ms = oldest.from_ms;
+        }
     }
 
     /// Forgets what only moments before `horizon_ms` need. The entries from `needed` on can still

@@ -54,6 +54,8 @@ pub struct Confirmed {
     /// When the read began and ended.
     pub began_ms: i64,
     pub ended_ms: i64,
+    /// Whether the clocks of most members showed these times.
+    pub is_time_agreed: bool,
     /// `None` without a leader.
     pub state: Option<ShardState>,
 }

@@ -7,7 +7,7 @@
 //! loads a snapshot, and applies the log up to the moment (ADR 45).
 //!
 //! **Invariant:** a restore to a moment in a [`Window`] has every write that was acknowledged
-//! before it, as far as the clocks are right. It never has half of a transaction, whatever the
+//! before it, as far as most clocks are right. It never has half of a transaction, whatever the
 //! clocks show.
 //!
 //! ```text
@@ -34,6 +34,7 @@ mod merged_shards;
 mod reader;
 mod redis_shard;
 mod replay;
+mod restorer;
 mod segment;
 mod slices;
 mod source;
@@ -52,7 +53,8 @@ pub use key_log::KeyChange;
 pub use manifest::{ArchivedKeyspace, Manifest};
 pub use reader::Reader;
 pub use redis_shard::RedisShard;
-pub use replay::Restored;
+pub use replay::{Restored, unfinished_job};
+pub use restorer::{Candidates, CatalogAt, Fallback, Found, Restorer, Unrestorable};
 pub use segment::Part;
 pub use slices::SliceSink;
 pub use source::{MemoryLimits, ObjectError, ReadError, Source};

@@ -23,7 +23,10 @@ layout! { struct Manifest = 1 { shards } }
 pub struct ArchivedKeyspace {
     /// The newest one.
     pub declaration: Keyspace,
-
+    /// As [`Keyspace::lineage`].
+    pub lineage: GroupId,
+    /// The moments at which the leader of a shard knew no time that most clocks showed.
+    pub doubts: Vec<Window>,
     /// The moments that all its shards have, oldest first.
     pub windows: Vec<Window>,
     /// Each of its shards has a snapshot from this time or later.
@@ -33,6 +36,12 @@ pub struct ArchivedKeyspace {
 }
 
 impl ArchivedKeyspace {
+    /// False if one wrong clock may have set this moment, and the deadlines of its keys.
+    #[must_use]
+    pub fn is_time_agreed(&self, at_ms: i64) -> bool {
+        !self.doubts.iter().any(|doubt| doubt.contains(at_ms))
+    }
+
     /// The moment that a restore to `at_ms` shows. Without a leader, this is that of the last
     /// snapshot before.
     #[must_use]
@@ -56,7 +65,11 @@ impl Manifest {
         let id = keyspace.id;
         let count = if keyspace.level.has_leader() { keyspace.first_shard_count() } else { 1 };
         let histories = self.shards.range(id..).take_while(|(group, _)| group.keyspace() == id);
-        let splits = histories.flat_map(|(_, history)| history.splits.values());
+        let mut splits: Vec<_> =
+            histories.flat_map(|(_, history)| history.splits.values()).collect();
+        // The parent can list a later time than the child. That one counts.
+        splits.sort_by_key(|split| split.at_ms);
+        let splits = splits.into_iter();
         let first = ShardSet::even(count).iter().map(|shard| (id.shard(shard), None));
         first.chain(splits.map(|split| (id.shard(split.child), Some(*split)))).collect()
     }
@@ -157,7 +170,12 @@ impl Manifest {
         let shards: Vec<_> = groups.keys().map(|group| self.shards.get(group)).collect();
         Some(ArchivedKeyspace {
             declaration,
-
+            lineage: first.lineage,
+            doubts: shards
+                .iter()
+                .flatten()
+                .flat_map(|shard| shard.doubts.iter().copied())
+                .collect(),
             snapshot_ms: shards
                 .iter()
                 .map(|shard| Some((*shard)?.snapshots().next_back()?.at_ms))

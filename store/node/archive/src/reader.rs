@@ -65,6 +65,27 @@ impl<'a> Reader<'a> {
         at_ms: i64,
     ) -> Result<impl Iterator<Item = Result<(usize, LogIndex, Restored), ReadError>>, ReadError>
     {
+        let replays = self.replays_at(at_ms)?;
+        Ok(replays.map(|replay| replay.map(|(shard, upto, replay)| (shard, upto, replay.data))))
+    }
+
+    /// As [`Reader::shards_at`], but a shard in the middle of a job is [`ReadError::Unfinished`].
+    pub fn whole_shards_at(
+        &self,
+        at_ms: i64,
+    ) -> Result<impl Iterator<Item = Result<(usize, LogIndex, Restored), ReadError>>, ReadError>
+    {
+        Ok(self.replays_at(at_ms)?.map(|replay| {
+            let (shard, upto, replay) = replay?;
+            Ok((shard, upto, replay.into_whole()?))
+        }))
+    }
+
+    fn replays_at(
+        &self,
+        at_ms: i64,
+    ) -> Result<impl Iterator<Item = Result<(usize, LogIndex, Replay<'a>), ReadError>>, ReadError>
+    {
         let cut = cut::find(&self.shards, &self.origins, at_ms)?;
         Ok(cut.into_iter().rev().map(move |(shard, upto)| {
             let fits = |snapshot: &Snapshot| snapshot.index <= upto;
@@ -72,13 +93,11 @@ impl<'a> Reader<'a> {
                 .shards
                 .get(&shard)
                 .and_then(|objects| Some((*objects, objects.history.span_at(at_ms)?)));
-            let data = match own.filter(|(_, span)| span.snapshots.iter().any(fits)) {
-                Some((objects, span)) => {
-                    self.load(objects, span, fits)?.run(span, upto, None, &mut |_, _| {})?
-                }
-                None => self.first_state(shard)?.data,
+            let replay = match own.filter(|(_, span)| span.snapshots.iter().any(fits)) {
+                Some((objects, span)) => self.load(objects, span, fits)?.until(span, upto)?,
+                None => self.first_state(shard)?,
             };
-            Ok((shard, upto, data))
+            Ok((shard, upto, replay))
         }))
     }
 

@@ -26,7 +26,7 @@ const MOVED_NAME_BYTES: u64 = 40;
 
 /// A snapshot of a shard, and the effects after it. Both are in temporary tables.
 pub struct RedisShard {
-    /// How far the wall clock was ahead of the time that its keys expire by.
+    /// How far the common time of the members was ahead of the time that its keys expire by.
     pub ahead_ms: i64,
     snapshot: Arc<dyn Snapshot>,
     /// The error if the rows of the snapshot are invalid.
@@ -182,6 +182,13 @@ impl RedisShard {
     /// Lets [`RedisShard::read`] fail with `error`, unless the present state has this hash.
     pub(crate) fn expect(&mut self, hash: StateHash, error: ReadError) -> Result<(), ReadError> {
         self.add_checkpoint(Some((hash, error)))
+    }
+
+    /// The job that has written a part of its keys to this shard, but has not ended. A restore asks
+    /// after each entry.
+    #[expect(clippy::unused_self, reason = "a job changes Redis data in one step")]
+    pub(crate) fn unfinished_job(&self) -> Option<u64> {
+        None
     }
 
     /// The transactions that the shard has prepared, and not finished.

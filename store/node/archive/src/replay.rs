@@ -7,11 +7,11 @@ use crate::history::{Snapshot, Span};
 use crate::redis_shard::RedisShard;
 use crate::source::{ObjectError, Objects, ReadError};
 use quorate_consensus::raft::{Entry, Payload};
-use quorate_kv::{Envelope, Event, Kv};
+use quorate_kv::{Command, Envelope, Event, Kv};
 use quorate_node::declaration::Data;
 use quorate_node::{EntrySequence, RedisEntry, Split, last_entry};
 use quorate_table::{SnapshotError, SnapshotWriter, TableError};
-use quorate_types::{LogIndex, Revision, StateHash};
+use quorate_types::{LogIndex, Revision, StateHash, bug};
 use std::collections::BTreeMap;
 
 /// Changes of etcd keys are committed when they have this size.
@@ -25,7 +25,24 @@ pub enum Restored {
     Redis(Box<RedisShard>),
 }
 
+/// The undo or import that has written a part of its etcd keys to this store, but has not ended.
+///
+/// # Errors
+/// [`TableError`].
+pub fn unfinished_job(kv: &Kv) -> Result<Option<u64>, TableError> {
+    let state = kv.view().merge_state()?;
+    Ok(state.is_partial.then_some(state.job))
+}
+
 impl Restored {
+    /// etcd keys must be committed.
+    fn unfinished_job(&self) -> Result<Option<u64>, TableError> {
+        match self {
+            Restored::Keys(kv) => unfinished_job(kv),
+            Restored::Redis(shard) => Ok(shard.unfinished_job()),
+        }
+    }
+
     /// Completes all comparisons, and returns the state hash.
     pub(crate) fn into_state_hash(self) -> Result<StateHash, ReadError> {
         match self {
@@ -55,6 +72,8 @@ pub(crate) struct Replay<'a> {
     last: EntrySequence,
     /// The times of the revisions that are not committed yet.
     times_ms: BTreeMap<Revision, i64>,
+    /// The job that has written a part of its keys, and the last moment that may have none of them.
+    unfinished: Option<(u64, i64)>,
 }
 
 impl<'a> Replay<'a> {
@@ -83,8 +102,10 @@ impl<'a> Replay<'a> {
                 Restored::Redis(Box::new(RedisShard::new(tables, len_bytes, limits, damaged(0))?))
             }
         };
+        let unfinished = data.unfinished_job()?.map(|job| (job, snapshot.at_ms - 1));
         Ok(Replay {
             data,
+            unfinished,
             objects,
             snapshot,
             has_split: false,
@@ -104,6 +125,20 @@ impl<'a> Replay<'a> {
         observe: &mut dyn FnMut(i64, &[Event]),
     ) -> Result<Restored, ReadError> {
         self.advance(span, upto, revision, observe).map(|()| self.data)
+    }
+
+    /// Applies the entries of `span` up to the index `upto`.
+    pub fn until(mut self, span: &Span, upto: LogIndex) -> Result<Replay<'a>, ReadError> {
+        self.advance(span, upto, None, &mut |_, _| {}).map(|()| self)
+    }
+
+    /// Fails in the middle of a job.
+    pub fn into_whole(self) -> Result<Restored, ReadError> {
+        bug!(HALF_A_JOB_RESTORED, return Ok(self.data));
+        match self.unfinished {
+            Some((job, before_ms)) => Err(ReadError::Unfinished { job: Some(job), before_ms }),
+            None => Ok(self.data),
+        }
     }
 
     /// Applies the entries of `span` up to a split, and returns the first state of its child.
@@ -146,8 +181,13 @@ impl<'a> Replay<'a> {
             }
             for (at_ms, entry) in &segment.entries {
                 if entry.index > self.applied && !is_done(self) {
-                    self.apply(*at_ms, entry)?;
-                    self.commit(BATCH_LEN_BYTES, observe)?;
+                    let may_be_of_job = self.apply(*at_ms, entry)?;
+                    self.commit(if may_be_of_job { 0 } else { BATCH_LEN_BYTES }, observe)?;
+                    if may_be_of_job {
+                        // A restore to the time of an entry does not have it.
+                        let before_ms = self.unfinished.map_or(*at_ms, |(_, before_ms)| before_ms);
+                        self.unfinished = self.data.unfinished_job()?.map(|job| (job, before_ms));
+                    }
                 }
             }
             let wrong = objects.segment_error(number, ObjectError::WrongHash);
@@ -168,8 +208,9 @@ impl<'a> Replay<'a> {
         hash.filter(|_| self.applied == index).map_or(Ok(()), |hash| self.data.expect(hash, wrong))
     }
 
-    /// As on a replica, an entry that cannot be decoded changes nothing.
-    fn apply(&mut self, at_ms: i64, entry: &Entry) -> Result<(), ReadError> {
+    /// As on a replica, an entry that cannot be decoded changes nothing. Returns whether it can be
+    /// a step of a job.
+    fn apply(&mut self, at_ms: i64, entry: &Entry) -> Result<bool, ReadError> {
         self.applied = entry.index;
         self.has_split = false;
         match &mut self.data {
@@ -180,6 +221,8 @@ impl<'a> Replay<'a> {
                 };
                 kv.apply_for(false, entry.index, entry.term, envelope.as_ref())?;
                 self.times_ms.entry(kv.revision()).or_insert(at_ms);
+                Ok(envelope
+                    .is_some_and(|envelope| matches!(envelope.command, Command::Merge { .. })))
             }
             Restored::Redis(shard) => {
                 let split_at = if let Payload::Command(command) = &entry.payload {
@@ -191,20 +234,21 @@ impl<'a> Replay<'a> {
                     redis_entry(entry).filter(|entry| entry.sequence.follows(self.last))
                 {
                     self.last = entry.sequence;
-                    shard.ahead_ms = entry.stamp.ahead_ms;
+                    // Unlike the entry's own stamp, this time is between two rounds of the backup.
+                    shard.ahead_ms = at_ms.saturating_sub(entry.at.0);
                     entry.effects.into_iter().try_for_each(|effect| shard.apply(effect))?;
                     // The next manifest lists it. Without that, half of the keys would be missing.
                     if split_at
                         .is_some_and(|at| !self.objects.history.splits.contains_key(&at.into()))
                     {
-                        return Err(ReadError::NotCovered);
+                        return Err(ReadError::Unfinished { job: None, before_ms: at_ms });
                     }
                     self.has_split = split_at.is_some();
                     split_at.map_or(Ok(()), |at| shard.split(at))?;
                 }
+                Ok(true)
             }
         }
-        Ok(())
     }
 
     /// Commits the changes of etcd keys, if they have at least this size.

@@ -70,6 +70,10 @@ pub enum ReadError {
     Object { name: String, group: GroupId, number: u64, error: ObjectError },
     #[error("the backup does not have this moment")]
     NotCovered,
+    /// A job, or else a split, had done a part of its work. `before_ms` is the last moment that may
+    /// have none of it.
+    #[error("this moment is in the middle of a job")]
+    Unfinished { job: Option<u64>, before_ms: i64 },
     /// The clocks of the leaders differed.
     #[error(
         "the shards have no common state so close to the start of the backup: choose a later moment"
@@ -81,6 +85,8 @@ pub enum ReadError {
         max_bytes >> 20
     )]
     NoMemory { needed_bytes: u64, max_bytes: u64 },
+    #[error("{0}")]
+    Catalog(String),
     #[error("cannot write temporary data (TMPDIR says where): {0}")]
     Tables(#[from] TableError),
 }

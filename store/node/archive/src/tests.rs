@@ -3,11 +3,12 @@
 
 use crate::driver::{Bucket, BucketError, Destination, Retention};
 use crate::{
-    Archiver, Branch, Confirmed, Effect, Header, Input, Job, LogRead, Manifest, ObjectError,
-    Outcome, Policy, ReadError, Reader, Restored, Round, ShardState, Source,
+    Archiver, Branch, Confirmed, Effect, Fallback, Found, Header, Input, Job, LogRead, Manifest,
+    ObjectError, Outcome, Policy, ReadError, Reader, Restored, Restorer, Round, ShardState, Source,
 };
 use quorate_consensus::raft::{Entry, Payload};
-use quorate_kv::{Command, Envelope, Kv, PutRequest};
+use quorate_kv::{Command, Envelope, Kv, MergeStep, PutRequest};
+use quorate_membership::{Merge, MergeMode, Selection};
 use quorate_node::declaration::{Data, Keyspace};
 use quorate_table::{MemoryTables, TableError, Tables};
 use quorate_types::codec::decode_whole;
@@ -27,7 +28,10 @@ struct World {
     term: Term,
     now_ms: i64,
     objects: BTreeMap<String, Bytes>,
+    is_time_agreed: bool,
     is_bucket_gone: bool,
+    /// Whether it takes only manifests.
+    refuses_objects: bool,
     reported_gaps: usize,
     foreign: Vec<String>,
 }
@@ -65,7 +69,9 @@ impl World {
             term: Term(1),
             now_ms: 0,
             objects: BTreeMap::new(),
+            is_time_agreed: true,
             is_bucket_gone: false,
+            refuses_objects: false,
             reported_gaps: 0,
             foreign: Vec::new(),
         };
@@ -102,6 +108,7 @@ impl World {
                 keyspace,
                 began_ms: self.now_ms,
                 ended_ms: self.now_ms,
+                is_time_agreed: self.is_time_agreed,
                 state,
             }];
             let round = Round {
@@ -130,6 +137,7 @@ impl World {
                 return Ok(Outcome::Log(LogRead::Entries(entries.cloned().collect())));
             }
             _ if self.is_bucket_gone => return Err("gone".to_owned()),
+            Job::Put { .. } if self.refuses_objects => return Err("refused".to_owned()),
             Job::ReadManifests => {
                 return Ok(Outcome::Manifest(Branch {
                     manifest: self.manifest(),
@@ -400,6 +408,78 @@ fn a_wall_clock_that_jumps_deletes_no_moment() {
         }
         assert_eq!(world.keys_at(START_MS + 2_000).unwrap(), 2, "{jump_ms}");
     }
+}
+
+#[test]
+fn a_new_leader_hides_no_moment_that_the_former_one_has_listed() {
+    let mut world = World::after(5);
+    let read = world.objects["manifest"].clone();
+    world.run(3);
+    let mut listed = world.manifest();
+
+    // The new leader has read the bucket before that, and cannot store its log at first.
+    world.objects.insert("manifest".to_owned(), read);
+    world.archiver = Archiver::new(Rng::new(2));
+    world.term = Term(2);
+    for (refuses_objects, expect_ms) in [(true, 8_000), (false, 12_000)] {
+        world.refuses_objects = refuses_objects;
+        world.run(2);
+        listed.merge(world.manifest());
+        let keyspace = listed.keyspace(world.keyspace.id).unwrap();
+        assert_eq!(keyspace.last_moment(i64::MAX), Some(expect_ms));
+    }
+}
+
+#[test]
+fn moments_without_an_agreed_time_are_marked() {
+    let mut world = World::after(5);
+    for (is_time_agreed, rounds) in [(false, 2), (true, 5)] {
+        world.is_time_agreed = is_time_agreed;
+        world.run(rounds);
+    }
+    let keyspace = world.manifest().keyspace(world.keyspace.id).unwrap();
+    let agreed = [4_999, 5_500, 7_500, 8_001].map(|at_ms| keyspace.is_time_agreed(at_ms));
+    assert_eq!(agreed, [true, false, false, true]);
+}
+
+/// The undo spans a snapshot, so the restore goes back twice.
+#[test]
+fn a_moment_in_the_middle_of_an_undo_shows_the_last_whole_one() {
+    let step = |world: &mut World, step, rounds| {
+        world.write(Command::Merge { job: 7, step: Box::new(step) });
+        world.run(rounds);
+    };
+    let part = |key: &'static str| MergeStep::Write {
+        changes: vec![(key.into(), Some("x".into()))],
+        is_last: false,
+    };
+    let mut world = World::after(12);
+    let selection = Selection { prefixes: vec!["undone/".into()], ..Selection::default() };
+    step(&mut world, MergeStep::Begin(Merge { mode: MergeMode::Undo, selection }), 1);
+    step(&mut world, part("undone/a"), 6);
+    step(&mut world, part("undone/b"), 1);
+
+    let check = |world: &World, at_ms, expect: (i64, u64, bool)| {
+        let manifest = world.manifest();
+        let restorer = Restorer { source: world, manifest: &manifest };
+        let candidates = restorer.named("default", at_ms).unwrap();
+        let found = restorer.restore(candidates, at_ms, false, &mut |keyspace, at_ms| {
+            let reader = Reader::new(world, &manifest, keyspace)?;
+            let (.., Restored::Keys(kv)) = reader.whole_shards_at(at_ms)?.next().unwrap()? else {
+                unreachable!()
+            };
+            Ok(kv.view().key_count())
+        });
+        let Found { at_ms, content, fallbacks, .. } = found.unwrap().unwrap();
+        let says_so = matches!(fallbacks[..], [Fallback::Unfinished { job: Some(7) }, ..]);
+        assert_eq!((at_ms, content, says_so), expect);
+    };
+    check(&world, Some(13_000), (13_000, 13, false));
+    for at_ms in [Some(13_501), Some(19_000), None] {
+        check(&world, at_ms, (13_500, 13, true));
+    }
+    step(&mut world, MergeStep::End, 1);
+    check(&world, None, (21_000, 23, false));
 }
 
 #[test]

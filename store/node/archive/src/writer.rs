@@ -24,8 +24,12 @@ const SEGMENTS_MAX: u64 = 4096;
 const SNAPSHOTS_MAX: i64 = 256;
 /// If the clock is set back by more than this, a new span begins.
 const CLOCK_STEP_MAX_MS: i64 = 60_000;
+/// A new leader stays out of at most this many manifests, while it catches up.
+const SKIPPED_MANIFESTS_MAX: u32 = 16;
 
 pub(crate) struct ShardWriter {
+    /// When this leader was first confirmed, and how many more manifests it may skip.
+    takeover: (i64, u32),
     history: History,
     /// The state that the backup should reach.
     target: Confirmed,
@@ -63,6 +67,7 @@ impl ShardWriter {
         let history =
             History { group: target.group, version: (target.term, history.version.1), ..history };
         let mut writer = ShardWriter {
+            takeover: (target.began_ms, SKIPPED_MANIFESTS_MAX),
             history,
             target,
             log: LogState::Ready,
@@ -84,11 +89,23 @@ impl ShardWriter {
         &self.history
     }
 
-    /// The next version of the history, for a manifest.
-    pub fn publish(&mut self, slot: u64) -> History {
+    /// The next version of the history, for a manifest. `None` until it has the moment of the
+    /// takeover: the former leader may have listed more than this one has read, and a version of
+    /// this term hides that.
+    pub fn publish(&mut self, slot: u64) -> Option<History> {
+        let (began_ms, skips) = &mut self.takeover;
+        // A span that begins anew will never have these moments, so it does not wait.
+        let continued = self.history.spans.last().and_then(Span::window);
+        let is_behind = continued.is_some_and(|window| window.until_ms < *began_ms);
+        if is_behind && *skips > 0 {
+            *skips -= 1;
+            return None;
+        }
+
+        *skips = 0;
         self.history.slot = slot;
         self.history.version.1 += 1;
-        self.history.clone()
+        Some(self.history.clone())
     }
 
     fn renew_id(&mut self) {
@@ -110,6 +127,12 @@ impl ShardWriter {
     ) -> Result<(), TableError> {
         if target.group == target.keyspace.id {
             self.history.declaration = serde_json::json!(*target.keyspace).to_string();
+            self.history.lineage = target.keyspace.lineage();
+        }
+        if !(self.target.is_time_agreed && target.is_time_agreed) {
+            reach!("backup: a leader knew no time that most clocks showed");
+            let stored_ms = self.history.windows().last().map(|last| last.until_ms);
+            self.history.doubt(stored_ms.unwrap_or(self.target.began_ms), target.ended_ms);
         }
         if let Some(since_ms) = self.gap_since_ms.take() {
             out.push(Effect::Gap { group: target.group, since_ms });
@@ -198,9 +221,13 @@ impl ShardWriter {
     /// The history of a new shard begins at its split, so that no moment is missing until its first
     /// snapshot.
     fn note_splits(&mut self, state: &ShardState) -> Result<(), TableError> {
-        self.history
-            .splits
-            .extend(splits(&*state.stored.rows)?.into_iter().map(|split| (split.child, split)));
+        for split in splits(&*state.stored.rows)? {
+            // A split is committed after its time. The moments until then may have been listed, and
+            // must not need the new shard.
+            let before = self.history.spans.last().filter(|span| span.last.index < split.index);
+            let at_ms = before.map_or(split.at_ms, |span| span.until_ms.max(split.at_ms));
+            self.history.splits.entry(split.child).or_insert(Split { at_ms, ..split });
+        }
         if let Some(&origin) = self.history.splits.get(&self.history.group.number())
             && self.history.spans.is_empty()
         {

@@ -82,6 +82,7 @@ quorate_types::bugs! {
     STALE_TIME, "stale-time", "A request that is proposed again keeps the time of the previous leader.";
     LEASE_CLOCK_LOCAL, "lease-clock-local", "A new leader measures leases by its own clock since its start.";
     // Merged data.
+    LEADER_TRUSTS_OWN_CLOCK, "leader-trusts-own-clock", "A leader gives entries and backups the time of its own wall clock.";
     OWN_CLOCK_TRUSTED, "own-clock-trusted", "A replica decides by its own wall clock which keys have expired.";
     // Catalog.
     STRONGER_UNAWAITED, "stronger-unawaited", "A change to a stronger guarantee does not wait for all members.";

@@ -90,4 +90,4 @@ pub use staleness::Staleness;
 pub use stall::StallDetector;
 pub use status::{Damage, RefusalCause, ShardStatus};
 pub use stored_configuration::kept_configuration;
-pub use wall_clocks::WallClocks;
+pub use wall_clocks::{ClockBounds, WallClocks, WallTime};

@@ -2,13 +2,14 @@
 //!
 //! **Problem:** in a keyspace without a leader, every node decides by its wall clock which keys
 //! have expired and which write is the last one. A node whose clock is ahead would delete keys that
-//! are still valid everywhere else.
+//! are still valid everywhere else. A backup needs one time for the moments and deadlines of all
+//! shards.
 //!
 //! **Idea:** the members regularly send each other their wall-clock time. A node knows when such a
 //! message was sent, with an error of half a round trip. So it knows the difference between each
-//! wall clock and its own monotonic clock. The median of all clocks is the *common time*. Replicas
-//! use it in place of their own clock. With an even number of clocks, it is the earlier one of the
-//! two in the middle, because keys that live too long do less harm.
+//! wall clock and its own monotonic clock. The median of all clocks is the *common time*. Replicas,
+//! leaders and backups use it in place of their own clock. With an even number of clocks, it is the
+//! earlier one of the two in the middle, because keys that live too long do less harm.
 //!
 //! **Invariant:** as long as most wall clocks are right, the common time is right, too. A clock
 //! that jumps does not move it.
@@ -50,6 +51,53 @@ impl Reading {
     }
 }
 
+/// One reading of a node's wall clock, and the common time then.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WallTime {
+    pub own: UnixMs,
+    /// `None` while the node has other members, but knows none of their clocks.
+    pub common: Option<UnixMs>,
+}
+
+impl WallTime {
+    /// The common time, or else the node's own.
+    #[must_use]
+    pub fn unix(self) -> UnixMs {
+        self.common.unwrap_or(self.own)
+    }
+}
+
+/// The time of a node whose clock is right.
+impl From<UnixMs> for WallTime {
+    fn from(own: UnixMs) -> WallTime {
+        WallTime { own, common: Some(own) }
+    }
+}
+
+/// The limits that the clocks of the other members set for the common time. They do not depend on
+/// the node's own clock, so other threads can use a copy even if that clock jumps.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ClockBounds {
+    /// The earliest and the latest wall-clock time at 0 of the monotonic clock. `None` as for
+    /// [`WallTime::common`].
+    epochs_ms: Option<(i64, i64)>,
+}
+
+impl ClockBounds {
+    /// A node's own clock is the common time, unless the measurements show that it differs.
+    #[must_use]
+    #[inline]
+    pub fn time(self, now: Time, own: UnixMs) -> WallTime {
+        bug!(LEADER_TRUSTS_OWN_CLOCK, return own.into());
+        let common = self.epochs_ms.map(|(earliest_ms, latest_ms)| {
+            UnixMs(
+                own.0.saturating_sub(ms(now)).clamp(earliest_ms, latest_ms).saturating_add(ms(now)),
+            )
+        });
+        WallTime { own, common }
+    }
+}
+
 /// The wall clocks of the members, as this node knows them.
 pub struct WallClocks {
     me: NodeId,
@@ -64,6 +112,8 @@ pub struct WallClocks {
     others: BTreeMap<NodeId, Option<Reading>>,
     /// How wrong the clocks were that [`WallClocks::changed`] has reported.
     reported: BTreeMap<NodeId, i64>,
+    /// Follows from `others`.
+    bounds: ClockBounds,
 }
 
 fn ms(time: Time) -> i64 {
@@ -84,6 +134,7 @@ impl WallClocks {
             own_epoch_ms: 0,
             others,
             reported,
+            bounds: ClockBounds { epochs_ms: Some((i64::MIN, i64::MAX)) },
         }
     }
 
@@ -94,6 +145,39 @@ impl WallClocks {
         }
         let others = list.present.keys().copied().filter(|id| *id != self.me);
         self.others = others.map(|id| (id, self.others.get(&id).copied().flatten())).collect();
+        self.update_bounds();
+    }
+
+    /// The median of all clocks is this node's, limited by the two in the middle of the others.
+    fn update_bounds(&mut self) {
+        let mut known: Vec<&Reading> = self.others.values().flatten().collect();
+        known.sort_by_key(|reading| reading.epoch_ms);
+        let (earlier, later) = known.split_at(known.len() / 2);
+
+        // Both times of a reading are rounded to milliseconds.
+        let margin_ms = |reading: &Reading| reading.error_ms + 1;
+        let earliest_ms =
+            earlier.last().map_or(i64::MIN, |last| last.epoch_ms.saturating_sub(margin_ms(last)));
+        let latest_ms =
+            later.first().map_or(i64::MAX, |next| next.epoch_ms.saturating_add(margin_ms(next)));
+        let is_known = self.others.is_empty() || !known.is_empty();
+        self.bounds = ClockBounds { epochs_ms: is_known.then_some((earliest_ms, latest_ms)) };
+    }
+
+    #[must_use]
+    pub fn bounds(&self) -> ClockBounds {
+        self.bounds
+    }
+
+    /// Whether the clocks of most members show the common time, to within a second. `own` is this
+    /// node's.
+    #[must_use]
+    pub fn is_agreed(&self, now: Time, own: UnixMs) -> bool {
+        let common = self.bounds.time(now, own).unix();
+        let others = self.others.values().flatten();
+        let shown = others.map(|reading| reading.epoch_ms.saturating_add(ms(now))).chain([own.0]);
+        let agreeing = shown.filter(|at_ms| at_ms.abs_diff(common.0) <= WRONG_MS.unsigned_abs());
+        2 * agreeing.count() > 1 + self.others.len()
     }
 
     /// The other members.
@@ -123,6 +207,7 @@ impl WallClocks {
         });
         if is_better {
             *known = Some(reading);
+            self.update_bounds();
         }
     }
 
@@ -264,6 +349,33 @@ mod tests {
                 "{ahead_ms:?}"
             );
         }
+    }
+
+    #[test]
+    fn the_bounds_correct_only_a_clock_that_differs() {
+        let now = Time::from_millis(10_020);
+        // The clocks, the common time, and whether most show it. A reading is exact to 2 ms.
+        for (ahead_ms, expect, is_agreed) in [
+            (&[6_000][..], 6_000, true),
+            (&[0, 1, 2], 0, true),
+            (&[120_000, 0, 20], 22, true),
+            (&[-120_000, 0, 20], -2, true),
+            (&[0, -120_000, 20], 0, true),
+            (&[6_000, 0], 2, false),
+            (&[0, 6_000, -6_000], 0, false),
+            (&[0, 6_000, 20, 6_000], 18, false),
+        ] {
+            let clocks = clocks(ahead_ms);
+            let own = UnixMs(UNIX_MS + 10_020 + ahead_ms[0]);
+            let common = clocks.bounds().time(now, own).common;
+            assert_eq!(common, Some(UnixMs(UNIX_MS + 10_020 + expect)), "{ahead_ms:?}");
+            assert_eq!(clocks.is_agreed(now, own), is_agreed, "{ahead_ms:?}");
+        }
+
+        let mut alone = WallClocks::new(NodeId(1));
+        alone.set_members(&members(3));
+        assert_eq!(alone.bounds().time(now, UnixMs(UNIX_MS)).common, None);
+        assert!(!alone.is_agreed(now, UnixMs(UNIX_MS)));
     }
 
     #[test]

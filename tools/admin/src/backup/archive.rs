@@ -1,6 +1,6 @@
 //! Reads a backup, directly or through a node, and restores its keyspaces into temporary files.
 
-use super::moment::{self, show};
+use super::moment::{self, Moment, show};
 use super::options::{Context, failed};
 use crate::load::memory::Memory;
 use crate::load::report::Report;
@@ -9,21 +9,20 @@ use futures_util::{StreamExt, stream};
 use indicatif::ProgressBar;
 use quorate_archive::driver::{Bucket, BucketError, Destination};
 use quorate_archive::{
-    ArchivedKeyspace, Branch, Listing, Manifest, MemoryLimits, ObjectError, ReadError, Reader,
-    Restored, Source,
+    ArchivedKeyspace, Branch, Candidates, CatalogAt, Fallback, Found, Listing, Manifest,
+    MemoryLimits, ObjectError, ReadError, Reader, Restored, Restorer, Source, Unrestorable,
 };
 use quorate_backup::{DumpWriter, Export, TemporaryTables, ValueFile, check_temporary_space};
 use quorate_command::failure::Failure;
 use quorate_command::output::progress_line;
 use quorate_kv::Kv;
 use quorate_management::BackupInfo;
-use quorate_membership::{ClusterMetadata, Merge, Task, Tokens};
-use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, Declarations, Keyspace};
+use quorate_membership::{Merge, Tokens};
+use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, Keyspace};
 use quorate_redis_data::transfer::selects;
 use quorate_redis_data::{HashSeed, UnixMs};
 use quorate_storage::{DiskEngine, TableOptions};
 use quorate_table::{Engine, TableError, Tables};
-use quorate_types::GroupId;
 use quorate_types::codec::decode_whole;
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -36,6 +35,9 @@ const CONCURRENT_READS: usize = 8;
 /// How long a command waits for the backup to get a moment that has just passed.
 const CATCH_UP: Duration = Duration::from_secs(12);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
+pub(super) const NO_AGREED_TIME: &str =
+    "too few clocks of the cluster agree, so its time is unknown (see `quorate status`)";
+const OWN_CLOCK: &str = "without a cluster, only the clock of this machine tells the time";
 
 pub(super) struct Archive<'a> {
     context: &'a Context,
@@ -55,6 +57,8 @@ pub(super) struct Archive<'a> {
     /// time or their moment.
     pub merge: Option<Merge>,
     pub cutoff_ms: i64,
+    /// Otherwise, `info` has the time of this machine.
+    has_time_of_cluster: bool,
     spaces: Cell<u64>,
     engine: DiskEngine,
     scratch: TempDir,
@@ -85,13 +89,8 @@ impl Content {
 
 /// Describes an undo or an import that had written only some of its keys at this moment.
 fn unfinished_job(kv: &Kv) -> Option<String> {
-    let state = kv.view().merge_state().ok()?;
-    state.is_partial.then(|| {
-        format!(
-            "the keys that job {} had yet to write; it began after revision {}",
-            state.job, state.unchanged
-        )
-    })
+    let job = quorate_archive::unfinished_job(kv).ok()??;
+    Some(format!("the keys that job {job} had yet to write"))
 }
 
 impl<'a> Archive<'a> {
@@ -124,6 +123,7 @@ impl<'a> Archive<'a> {
             .map_err(failed)?;
         let mut archive = Archive {
             context,
+            has_time_of_cluster: bucket.is_none(),
             bucket,
             info,
             manifest: Manifest::default(),
@@ -163,6 +163,28 @@ impl<'a> Archive<'a> {
         self.damaged_manifests = branch.damaged;
         self.manifest = branch.manifest;
         Ok(())
+    }
+
+    /// For a backup that is read directly: takes the present from the cluster that gets the data.
+    pub fn use_time_of_cluster(&mut self) -> Result<(), Failure> {
+        if !self.is_of_cluster() {
+            let Context { runtime, api, .. } = self.context;
+            let BackupInfo { unix_ms, is_time_agreed, .. } =
+                runtime.block_on(api.get("/v1/backup"))?;
+            (self.info.unix_ms, self.info.is_time_agreed) = (unix_ms, is_time_agreed);
+            self.has_time_of_cluster = true;
+        }
+        Ok(())
+    }
+
+    /// Warns if a single clock decides what a relative moment means.
+    pub fn resolve(&self, moment: Moment) -> i64 {
+        let at_ms = moment.resolve(self.info.unix_ms);
+        if matches!(moment, Moment::Ago(_)) && !self.info.is_time_agreed {
+            let clock = if self.has_time_of_cluster { NO_AGREED_TIME } else { OWN_CLOCK };
+            eprintln!("warning: {clock}. Check that {} is the moment that you mean", show(at_ms));
+        }
+        at_ms
     }
 
     pub fn is_of_cluster(&self) -> bool {
@@ -220,99 +242,100 @@ impl<'a> Archive<'a> {
         Ok(all)
     }
 
-    /// The keyspace that had this name at a moment.
-    pub fn find(&self, name: &str, at_ms: i64) -> Result<ArchivedKeyspace, Failure> {
-        let mut all = self.all_named(name)?;
-        if all.iter().all(|keyspace| keyspace.last_moment(at_ms).is_none()) {
-            return Ok(all.swap_remove(0));
-        }
+    pub fn restorer(&self) -> Restorer<'_> {
+        Restorer { source: self, manifest: &self.manifest }
+    }
 
-        // Only the catalog knows when a name has changed hands. After a conversion, the old shards
-        // stay in the backup, and the new ones have no moment until their first snapshot.
-        let has_catalog = self
-            .manifest
-            .keyspace(DEFAULT_GROUP)
-            .is_some_and(|default| default.last_moment(at_ms).is_some());
-        let may_be_converted = has_catalog && all[0].declaration.data == Data::Redis;
-        let is_ambiguous =
-            all.iter().filter(|keyspace| keyspace.last_moment(at_ms).is_some()).count() > 1;
-        // An owner cannot read the catalog. Its manifest ends each keyspace at its replacement.
-        let metadata = (self.info.owned.is_none() && (is_ambiguous || may_be_converted))
-            .then(|| self.metadata(at_ms))
-            .transpose()?
-            .unwrap_or_default();
-        let catalog = Declarations::of_catalog(&metadata.catalog).map_err(failed)?;
-        let serving = catalog.get(name);
-        let wanted =
-            serving.map(|serving| replaced_later(&metadata, name, at_ms).unwrap_or(serving.id));
+    /// The keyspace that had this name at a moment, or at the last whole one before it.
+    pub fn find(&self, name: &str, at_ms: Option<i64>) -> Result<Found<Content>, Failure> {
+        self.all_named(name)?;
+        let candidates =
+            self.restorer().named(name, at_ms).map_err(|error| self.refusal(&error))?;
+        self.restore(candidates, at_ms, false)?.ok_or_else(|| {
+            Failure::new(format!(
+                "the backup has no whole moment of keyspace {name} until then: see `quorate backup status`"
+            ))
+        })
+    }
 
-        all.retain(|keyspace| keyspace.last_moment(at_ms).is_some());
-        if let Some(at) = all.iter().position(|keyspace| Some(keyspace.declaration.id) == wanted) {
-            return Ok(all.swap_remove(at));
-        }
-
-        if let Some(converted) = serving.filter(|serving| serving.lineage() != serving.id) {
-            let first = self
+    /// The keyspaces at the last intact moment up to this one.
+    pub fn catalog(&self, at_ms: Option<i64>) -> Result<CatalogAt, Failure> {
+        let catalog = self.restorer().catalog(at_ms).map_err(|error| self.refusal(&error))?;
+        catalog.ok_or_else(|| {
+            // A restore that accepts no loss names the reason.
+            let reason = self.find(DEFAULT_KEYSPACE, at_ms).err();
+            let is_listed = self
                 .manifest
-                .keyspace(converted.id)
-                .and_then(|listed| Some(listed.windows.first()?.from_ms));
-            let next = first
-                .map_or("Its first snapshot is not complete yet".to_owned(), |from_ms| {
-                    format!("The next moment that can be restored is {}", show(from_ms))
-                });
-            return Err(Failure::new(format!(
-                "a job has replaced the shards of keyspace {name}, and the backup does not have the time until the first snapshot of its new \
-                 shards. {next}. Moments before the job can be restored with --at; `quorate job list` shows its time"
-            )));
-        }
-
-        Ok(all.pop().expect("one has the moment"))
-    }
-
-    /// The keyspaces at the last moment up to this one.
-    pub fn catalog(&self, at_ms: i64) -> Result<Declarations, Failure> {
-        Declarations::of_catalog(&self.metadata(at_ms)?.catalog).map_err(failed)
-    }
-
-    fn metadata(&self, at_ms: i64) -> Result<ClusterMetadata, Failure> {
-        let default =
-            self.manifest.keyspace(DEFAULT_GROUP).filter(|default| !default.windows.is_empty());
-        let default = default.ok_or_else(|| Failure::new(unlisted(DEFAULT_KEYSPACE)))?;
-        let (_, Content::Keys(kv)) =
-            self.restore(&default, default.last_moment(at_ms).unwrap_or(at_ms))?
-        else {
-            unreachable!("the default keyspace has keys")
-        };
-        Ok(ClusterMetadata::clone(kv.view().members()))
+                .keyspace(DEFAULT_GROUP)
+                .is_some_and(|default| !default.windows.is_empty());
+            reason.filter(|_| is_listed).unwrap_or_else(|| Failure::new(unlisted(DEFAULT_KEYSPACE)))
+        })
     }
 
     pub fn reader<'b>(&'b self, keyspace: &'b Keyspace) -> Result<Reader<'b>, ReadError> {
         Reader::new(self, &self.manifest, keyspace)
     }
 
-    /// A keyspace at a moment, and the moment that it shows.
+    /// As [`Restorer::restore`].
     pub fn restore(
         &self,
-        keyspace: &ArchivedKeyspace,
-        at_ms: i64,
-    ) -> Result<(i64, Content), Failure> {
-        let Some(shown_ms) = keyspace.moment_for(at_ms) else {
-            let next = keyspace
-                .windows
-                .iter()
-                .map(|window| window.from_ms)
-                .find(|from_ms| *from_ms > at_ms);
-            let name = &keyspace.declaration.name;
-            let others = alternatives(keyspace.last_moment(at_ms), next);
-            return Err(Failure::new(format!(
-                "the backup of keyspace {name} does not have {}. {others}",
-                show(at_ms)
-            )));
-        };
-        let content = self.read_at(&keyspace.declaration, shown_ms);
-        Ok((shown_ms, content.map_err(|error| Failure::new(self.explain(keyspace, &error)))?))
+        candidates: Candidates,
+        at_ms: Option<i64>,
+        accepts_loss: bool,
+    ) -> Result<Option<Found<Content>>, Failure> {
+        let read = &mut |keyspace: &Keyspace, at_ms| self.read_at(keyspace, at_ms);
+        let found = self.restorer().restore(candidates, at_ms, accepts_loss, read);
+        found.map_err(|error| self.refusal(&error))
     }
 
+    fn refusal(&self, Unrestorable { keyspace, at_ms, error }: &Unrestorable) -> Failure {
+        if keyspace.moment_for(*at_ms).is_some() {
+            return Failure::new(self.explain(keyspace, error));
+        }
+        let mut starts_ms = keyspace.windows.iter().map(|window| window.from_ms);
+        let others =
+            alternatives(keyspace.last_moment(*at_ms), starts_ms.find(|from_ms| from_ms > at_ms));
+        let name = &keyspace.declaration.name;
+        Failure::new(format!(
+            "the backup of keyspace {name} does not have {}. {others}",
+            show(*at_ms)
+        ))
+    }
+
+    /// Says where the result can differ from what the operator expects. Call this before any key is
+    /// loaded.
+    pub fn warn(&self, found: &Found<Content>) {
+        let Found { keyspace, at_ms, content, .. } = found;
+        let name = &keyspace.declaration.name;
+        let warn =
+            |text: String| self.progress.suspend(|| eprintln!("warning: keyspace {name}{text}"));
+        for loss in losses(found) {
+            warn(format!(" lacks {loss}"));
+        }
+
+        let (expired, has_deadlines) = match content {
+            Content::Redis(file) => (
+                file.expired,
+                file.expired > 0 || file.counts.expiring.iter().any(|keys| *keys > 0),
+            ),
+            Content::Keys(_) => (0, false),
+        };
+        let effect = if has_deadlines {
+            format!(" Keys may expire too early; {expired} are left out as expired.")
+        } else {
+            String::new()
+        };
+        if !keyspace.is_time_agreed(*at_ms) {
+            warn(format!(
+                ": too few clocks of the cluster agreed at {}, so that time may be wrong.{effect}",
+                show(*at_ms)
+            ));
+        } else if has_deadlines && self.cutoff_ms > 0 && !self.info.is_time_agreed {
+            warn(format!(": {NO_AGREED_TIME}.{effect}"));
+        }
+    }
+
+    /// A keyspace at a moment that its backup has. It fails in the middle of a job.
     pub fn read_at(&self, keyspace: &Keyspace, at_ms: i64) -> Result<Content, ReadError> {
         let reader = self.reader(keyspace)?;
         let len_bytes = reader.len_bytes(at_ms);
@@ -332,7 +355,7 @@ impl<'a> Archive<'a> {
         }
 
         let mut decided = BTreeSet::new();
-        for shard in reader.shards_at(at_ms)? {
+        for shard in reader.whole_shards_at(at_ms)? {
             let mut shard = match shard?.2 {
                 Restored::Keys(kv) => return Ok(Content::Keys(kv)),
                 Restored::Redis(shard) => shard,
@@ -355,35 +378,15 @@ impl<'a> Archive<'a> {
             return text;
         };
         let (before, after) = reader.moments_around(error);
-        match before.map_or(Ok(None), |at_ms| self.last_intact(keyspace, at_ms)) {
+        let read = &mut |keyspace: &Keyspace, at_ms| self.read_at(keyspace, at_ms);
+        let restore =
+            |at_ms| self.restorer().restore(keyspace.clone().into(), Some(at_ms), true, read);
+        match before.map_or(Ok(None), restore) {
             Ok(intact) => {
-                format!("{text}. {}", alternatives(intact.map(|(at_ms, _)| at_ms), after))
+                format!("{text}. {}", alternatives(intact.map(|found| found.at_ms), after))
             }
             Err(_) => text,
         }
-    }
-
-    /// The last moment up to this one that no gap or lost object affects, and the keyspace then.
-    ///
-    /// # Errors
-    /// Only those that are no damage, such as an unreachable bucket.
-    pub fn last_intact(
-        &self,
-        keyspace: &ArchivedKeyspace,
-        at_ms: i64,
-    ) -> Result<Option<(i64, Content)>, ReadError> {
-        let mut latest = Some(at_ms);
-        while let Some(at_ms) = latest.and_then(|at_ms| keyspace.last_moment(at_ms)) {
-            match self.read_at(&keyspace.declaration, at_ms) {
-                Ok(content) => return Ok(Some((at_ms, content))),
-                Err(error) if error.is_damage() => {
-                    let (before, _) = self.reader(&keyspace.declaration)?.moments_around(&error);
-                    latest = before.map(|before_ms| before_ms.min(at_ms - 1));
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(None)
     }
 
     /// Writes a file as `quorate snapshot save` does. It appears only when it is complete.
@@ -432,14 +435,26 @@ impl<'a> Archive<'a> {
     }
 }
 
-/// The keyspace with this name that a load has replaced, if its job says that this was after the
-/// moment. The entry of the switch has its time from another reading of the clock, which can be
-/// earlier.
-fn replaced_later(metadata: &ClusterMetadata, name: &str, at_ms: i64) -> Option<GroupId> {
-    let mut later = metadata.jobs.values().filter(|job| job.progress.unchanged_ms >= Some(at_ms));
-    let job = later.find(|job| job.keyspaces.iter().any(|held| held == name))?;
-    let Task::Load(load) = &job.task else { return None };
-    load.into.as_ref().map(|(id, _)| *id)
+/// What a restore lacks, because it has gone back from the requested moment.
+pub(super) fn losses(found: &Found<Content>) -> Vec<String> {
+    let since = format!("the changes since {}", show(found.at_ms));
+    let describe = |fallback: &Fallback| match fallback {
+        Fallback::Replaced { ended_s } => {
+            let when = ended_s.map(|at_s| format!(" at about {}", show(1000 * at_s as i64)));
+            format!(
+                "the changes since a job replaced its shards{}, because the new shards have no intact snapshot until then",
+                when.unwrap_or_default()
+            )
+        }
+        Fallback::Unfinished { job: Some(job) } => {
+            format!("{since}, the last whole moment: job {job} had written only a part of its keys")
+        }
+        Fallback::Unfinished { job: None } => format!("{since}, when a shard was split"),
+        Fallback::Lost(error) => format!("{since}, because {error}"),
+    };
+    let mut losses: Vec<String> = found.fallbacks.iter().map(describe).collect();
+    losses.dedup();
+    losses
 }
 
 /// The only branch of a bucket, or the one with this id.
@@ -481,7 +496,7 @@ fn unwritten(error: impl std::fmt::Display) -> TableError {
 
 pub(super) fn unlisted(keyspace: &str) -> String {
     format!(
-        "keyspace {keyspace}: no manifest lists a moment. Its first snapshot is not complete, or objects in manifests/ are missing"
+        "keyspace {keyspace}: no intact moment was found. Its first snapshot was not complete, or objects are missing"
     )
 }
 

@@ -1,7 +1,7 @@
 //! `quorate backup log`: finds the moment of a mistake.
 
 use super::archive::Archive;
-use super::moment::{self, show};
+use super::moment::{self, Moment, show};
 use super::options::{Context, Origin};
 use super::selection::SelectedKeys;
 use quorate_archive::KeyChange;
@@ -10,6 +10,7 @@ use quorate_command::output::{print_columns, print_json};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::ops::Range;
 
 /// The flushes of several shards and databases are shown as one if they are this close.
 const SAME_FLUSH_MS: i64 = 1000;
@@ -29,10 +30,10 @@ pub(crate) struct Args {
     key: Option<OsString>,
     /// Only changes from this time on
     #[arg(long, value_name = "MOMENT", default_value = "1d ago", value_parser = moment::parse)]
-    since: i64,
+    since: Moment,
     /// Only changes before this time
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
-    until: Option<i64>,
+    until: Option<Moment>,
     /// List at most this many changes: the newest ones
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
@@ -72,8 +73,10 @@ impl Args {
     pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
         let mut archive =
             Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
-        archive.catch_up(&self.keyspace, self.until.unwrap_or(archive.info.unix_ms))?;
-        let (changes, has_more) = self.search(&archive)?;
+        let since_ms = self.since.resolve(archive.info.unix_ms);
+        let until_ms = self.until.map(|until| archive.resolve(until));
+        archive.catch_up(&self.keyspace, until_ms.unwrap_or(archive.info.unix_ms))?;
+        let (changes, has_more) = self.search(&archive, since_ms..until_ms.unwrap_or(i64::MAX))?;
         archive.progress.finish_and_clear();
 
         if has_more {
@@ -95,7 +98,7 @@ impl Args {
         if changes.is_empty() {
             eprintln!(
                 "the backup has no such change since {}; --since searches further back",
-                show(self.since)
+                show(since_ms)
             );
         }
         let is_mixed = changes.iter().any(|listed| listed.keyspace != self.keyspace);
@@ -122,7 +125,11 @@ impl Args {
     }
 
     /// The newest changes, oldest first, and whether there are more.
-    fn search(&self, archive: &Archive<'_>) -> Result<(Vec<Listed>, bool), Failure> {
+    fn search(
+        &self,
+        archive: &Archive<'_>,
+        times_ms: Range<i64>,
+    ) -> Result<(Vec<Listed>, bool), Failure> {
         let mut keyspaces = archive.all_named(&self.keyspace)?;
         keyspaces.retain(|keyspace| keyspace.declaration.level.has_leader());
         if keyspaces.is_empty() {
@@ -136,7 +143,7 @@ impl Args {
         let mut count = 0;
         let mut has_more = false;
         let mut add = |mut change: KeyChange, name: &str| {
-            if !(self.since..self.until.unwrap_or(i64::MAX)).contains(&change.at_ms) {
+            if !times_ms.contains(&change.at_ms) {
                 return;
             }
 
@@ -167,7 +174,7 @@ impl Args {
         };
 
         for keyspace in &keyspaces {
-            for gap in keyspace.windows.windows(2).filter(|pair| pair[1].from_ms > self.since) {
+            for gap in keyspace.windows.windows(2).filter(|pair| pair[1].from_ms > times_ms.start) {
                 eprintln!(
                     "warning: the backup has a gap from {} to {}",
                     show(gap[0].until_ms),
@@ -177,7 +184,8 @@ impl Args {
             archive.begin(format!("searching {}", self.keyspace), keyspace.len_bytes);
             let key = self.key.as_ref().map(|key| key.as_encoded_bytes());
             let done = archive.reader(&keyspace.declaration).and_then(|reader| {
-                reader.log(key, self.since, &mut |change| add(change, &keyspace.declaration.name))
+                reader
+                    .log(key, times_ms.start, &mut |change| add(change, &keyspace.declaration.name))
             });
             done.map_err(|error| Failure::new(archive.explain(keyspace, &error)))?;
         }

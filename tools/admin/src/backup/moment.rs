@@ -3,25 +3,42 @@
 use chrono::{DateTime, Local, NaiveDateTime};
 use quorate_command::args::duration;
 
+/// A relative moment needs the time of the cluster: the clock of this machine can be wrong.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Moment {
+    At(i64),
+    Ago(i64),
+}
+
+impl Moment {
+    pub fn resolve(self, now_ms: i64) -> i64 {
+        match self {
+            Moment::At(at_ms) => at_ms,
+            Moment::Ago(ago_ms) => now_ms - ago_ms,
+        }
+    }
+}
+
+/// By the clock of this machine.
 pub(super) fn now() -> i64 {
     Local::now().timestamp_millis()
 }
 
-pub(super) fn parse(text: &str) -> Result<i64, &'static str> {
+pub(super) fn parse(text: &str) -> Result<Moment, &'static str> {
     if text == "now" {
-        return Ok(now());
+        return Ok(Moment::Ago(0));
     } else if let Some(ago) = text.strip_suffix(" ago") {
-        return Ok(now() - duration(ago)?.as_millis() as i64);
+        return Ok(Moment::Ago(duration(ago)?.as_millis() as i64));
     }
     let text = text.replace("UTC", "Z").replace('T', " ");
     for format in ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"] {
         if let Ok(exact) = DateTime::parse_from_str(&text, &format!("{format} %#z")) {
-            return Ok(exact.timestamp_millis());
+            return Ok(Moment::At(exact.timestamp_millis()));
         } else if let Ok(local) = NaiveDateTime::parse_from_str(&text, format) {
             let exact = local.and_local_timezone(Local).single();
-            return Ok(exact
-                .ok_or("the clocks change at this time: add an offset, such as +01:00")?
-                .timestamp_millis());
+            let exact =
+                exact.ok_or("the clocks change at this time: add an offset, such as +01:00")?;
+            return Ok(Moment::At(exact.timestamp_millis()));
         }
     }
     Err(
@@ -40,7 +57,7 @@ pub(super) fn show(at_ms: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{now, parse, show};
+    use super::{Moment, parse, show};
 
     #[test]
     fn moments_have_several_forms() {
@@ -51,10 +68,11 @@ mod tests {
             "2026-12-26 15:03:10 +01:00",
             &show(at_ms)[..19],
         ] {
-            assert_eq!(parse(text), Ok(at_ms), "{text}");
+            assert_eq!(parse(text), Ok(Moment::At(at_ms)), "{text}");
         }
-        assert_eq!(parse(&show(at_ms + 7)), Ok(at_ms + 7));
-        assert!(parse("1d ago").unwrap() <= now() - 86_400_000);
+        assert_eq!(parse(&show(at_ms + 7)), Ok(Moment::At(at_ms + 7)));
+        assert_eq!(parse("1d ago").unwrap().resolve(at_ms), at_ms - 86_400_000);
+        assert_eq!(parse("now").unwrap().resolve(at_ms), at_ms);
         assert!(
             ["", "yesterday", "2026-02-30 10:00", "ago"].iter().all(|text| parse(text).is_err())
         );

@@ -5,7 +5,7 @@
 use super::archive::{Archive, Content};
 use super::connected;
 use super::keys::RestoredKeys;
-use super::moment::{self, show};
+use super::moment::{self, Moment, show};
 use super::options::{Context, Origin};
 use super::selection::SelectedKeys;
 use crate::job::interrupted;
@@ -16,13 +16,13 @@ use crate::load::pages::Files;
 use crate::load::report::{Changes, Report};
 use bytes::Bytes;
 use clap::ArgGroup;
-use quorate_archive::ReadError;
+use quorate_archive::{Found, ReadError};
 use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
 use quorate_management::{BackupInfo, JobInfo};
 use quorate_membership::{Merge, MergeMode};
-use quorate_node::declaration::{DATABASES_MAX, DEFAULT_GROUP, Data, Declarations, Keyspace};
+use quorate_node::declaration::{DATABASES_MAX, Data, Keyspace};
 use quorate_types::Revision;
 use serde_json::json;
 use std::path::PathBuf;
@@ -47,7 +47,7 @@ pub(crate) struct Args {
     keyspace: String,
     /// The moment, in local time unless it has an offset [default: the newest one]
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse, group = "moment")]
-    at: Option<i64>,
+    at: Option<Moment>,
     /// Restore etcd keys up to and including this revision
     #[arg(long, group = "moment")]
     revision: Option<i64>,
@@ -90,24 +90,18 @@ impl Args {
         let mut archive = Archive::open(context, destination, self.origin.branch.as_deref())?;
         let merge = self.merge(present.as_ref(), is_root);
         archive.merge = Some(merge.clone());
+        if self.to_file.is_none() {
+            archive.use_time_of_cluster()?;
+        }
+        let at_ms = self.at.map(|at| archive.resolve(at));
         // A file keeps the keys that have expired since the moment. A cluster does not get them.
         archive.cutoff_ms = if self.to_file.is_some() { 0 } else { archive.info.unix_ms };
-        archive.catch_up(&self.keyspace, self.at.unwrap_or(archive.info.unix_ms))?;
+        archive.catch_up(&self.keyspace, at_ms.unwrap_or(archive.info.unix_ms))?;
         let (original, at_ms, content) = self
-            .read(&archive, present.as_ref())
+            .read(&archive, at_ms, present.as_ref())
             .map_err(|failure| Failure::new(format!("{failure}. Nothing was changed")))?;
         archive.progress.finish_and_clear();
         self.keys.check(&original)?;
-
-        // A revision names the state exactly, so the operator wants it as it is.
-        if let Report { incomplete: true, left_behind, .. } = content.report()
-            && self.revision.is_none()
-        {
-            return Err(Failure::new(format!(
-                "that moment lacks {}. Choose another one, or use --revision",
-                left_behind.join(", ")
-            )));
-        }
 
         let revision = if let Content::Keys(kv) = &content { Some(kv.revision().0) } else { None };
         let parts: Vec<_> = at_ms
@@ -323,27 +317,20 @@ impl Args {
     fn read(
         &self,
         archive: &Archive<'_>,
+        at_ms: Option<i64>,
         present: Option<&Keyspace>,
     ) -> Result<(Keyspace, Option<i64>, Content), Failure> {
         let name = &self.keyspace;
         let Some(revision) = self.revision else {
-            let keyspace = archive.find(name, self.at.unwrap_or(i64::MAX))?;
-            let at_ms = self.at.or(keyspace.last_moment(i64::MAX)).unwrap_or(archive.info.unix_ms);
+            // The manifest has only the newest declaration. The catalog comes first, because
+            // reading it ends the use of other etcd keys.
+            let catalog = self.new_name.as_ref().and_then(|_| archive.catalog(at_ms).ok());
+            let found = archive.find(name, at_ms)?;
+            archive.warn(&found);
 
-            // The manifest has only the newest declaration.
-            let is_default = keyspace.declaration.id == DEFAULT_GROUP;
-            let mut catalog = self
-                .new_name
-                .as_ref()
-                .filter(|_| !is_default)
-                .and_then(|_| archive.catalog(at_ms).ok());
-            let (at_ms, content) = archive.restore(&keyspace, at_ms)?;
-            if is_default && let Content::Keys(kv) = &content {
-                catalog = Declarations::of_catalog(&kv.view().members().catalog).ok();
-            }
-
+            let Found { keyspace, at_ms, content, .. } = found;
             let then = catalog.and_then(|catalog| {
-                catalog.iter().find(|then| then.id == keyspace.declaration.id).cloned()
+                catalog.declarations.iter().find(|then| then.id == keyspace.declaration.id).cloned()
             });
             return Ok((then.unwrap_or(keyspace.declaration), Some(at_ms), content));
         };

@@ -1,12 +1,12 @@
 //! `quorate backup restore-cluster`: a new cluster from the bucket alone.
 
-use super::archive::{Archive, Content, unlisted};
-use super::moment::{self, show};
+use super::archive::{Archive, Content, losses, unlisted};
+use super::moment::{self, Moment, show};
 use super::options::{Access, Context, failed};
 use crate::load::report::Report;
 use crate::snapshot::file_name;
 use crate::snapshot::restore::{HOW_TO_START, NewNode, Revisions, Source, Sources};
-use quorate_archive::ArchivedKeyspace;
+use quorate_archive::{CatalogAt, Found};
 use quorate_backup::{Backup, ValueFile};
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
@@ -36,7 +36,7 @@ pub(crate) struct Args {
     url: String,
     /// The moment, in local time unless it has an offset [default: the newest one of each keyspace]
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
-    at: Option<i64>,
+    at: Option<Moment>,
     /// Continue despite gaps and lost objects. Such a keyspace gets its last intact moment, or
     /// starts empty
     #[arg(long)]
@@ -72,22 +72,27 @@ impl Args {
             self.accept("the backup is incomplete")?;
         }
 
-        let catalog = archive.catalog(self.at.unwrap_or(i64::MAX))?;
+        let wanted_ms = self.at.map(|at| archive.resolve(at));
+        let catalog = archive.catalog(wanted_ms)?;
+        let mut declarations = Vec::new();
         let mut sources = Sources::new();
         let mut digests = BTreeMap::new();
         let mut text = String::new();
         let mut reports = Vec::new();
-        for keyspace @ Keyspace { name, .. } in catalog.iter() {
-            let mut losses = Vec::new();
-            let (at_ms, mut content) = self.read(&archive, keyspace, &mut losses)?;
-            let mut report = content.report();
-            if report.incomplete {
-                self.accept(&format!(
-                    "keyspace {name} lacks {}. Choose another moment with --at",
-                    report.left_behind.join(", ")
-                ))?;
-            }
+        for serving @ Keyspace { name, .. } in catalog.declarations.iter() {
+            let (keyspace, at_ms, losses, mut content) = match self
+                .read(&archive, &catalog, serving, wanted_ms)?
+            {
+                Some(found) => {
+                    (found.declaration(serving), Some(found.at_ms), losses(&found), found.content)
+                }
+                None => {
+                    let loss = "all keys, because the backup has no intact moment".to_owned();
+                    (serving.clone(), None, vec![loss], empty(serving.data)?)
+                }
+            };
 
+            let mut report = content.report();
             report.incomplete |= !losses.is_empty();
             report.left_behind.extend(losses);
             if at_ms.is_none() {
@@ -109,12 +114,12 @@ impl Args {
                 None => format!("keyspace {name:?} starts empty\n"),
             };
             reports.push(report.json(&json!({ "keyspace": name, "at": at_ms.map(show) })));
-            sources.insert(name.clone(), (keyspace.clone(), source_of(&archive, name, content)?));
+            declarations.push(keyspace.for_new_shards());
+            sources.insert(name.clone(), (keyspace, source_of(&archive, name, content)?));
         }
         archive.progress.finish_and_clear();
 
-        let declarations = Declarations::of(catalog.iter().map(Keyspace::for_new_shards).collect())
-            .map_err(failed)?;
+        let declarations = Declarations::of(declarations).map_err(failed)?;
         // A larger bump would put the store ahead of the clock, and of the next restore.
         let revisions = Revisions { upto: None, bump: Some(1), follow_clock: true };
         self.node.restore(&sources, declarations, revisions, |name, kv| {
@@ -147,51 +152,43 @@ impl Args {
         Ok(())
     }
 
-    /// A keyspace at a moment. With `--allow-incomplete`, it can be an earlier moment, or none.
-    fn read_at(
-        &self,
-        archive: &Archive<'_>,
-        keyspace: &ArchivedKeyspace,
-        at_ms: i64,
-        losses: &mut Vec<String>,
-    ) -> Result<Option<(i64, Content)>, Failure> {
-        let failure = match archive.restore(keyspace, at_ms) {
-            Ok(restored) => return Ok(Some(restored)),
-            // Without it, the cluster would have no users and no access control.
-            Err(failure) if keyspace.declaration.id == DEFAULT_GROUP => return Err(failure),
-            Err(failure) => failure,
-        };
-        self.accept(&failure.to_string())?;
-        losses.push(format!("what is lost: {failure}"));
-        archive.last_intact(keyspace, at_ms).map_err(failed)
-    }
-
+    /// A keyspace at its last whole moment up to `at_ms`. Only with `--allow-incomplete` can that
+    /// be before a gap or a lost object, or be missing.
     fn read(
         &self,
         archive: &Archive<'_>,
-        Keyspace { id, name, data, .. }: &Keyspace,
-        losses: &mut Vec<String>,
-    ) -> Result<(Option<i64>, Content), Failure> {
-        if let Some(archived) = archive.manifest.keyspace(*id)
-            && let Some(newest_ms) = archived.last_moment(i64::MAX)
-        {
-            if let Some((at_ms, content)) =
-                self.read_at(archive, &archived, self.at.unwrap_or(newest_ms), losses)?
-            {
-                return Ok((Some(at_ms), content));
-            }
-        } else {
-            self.accept(&unlisted(name))?;
-            losses.push("all keys, because the backup has no moment".to_owned());
-        }
-        let empty = match data {
-            Data::Keys => {
-                Content::Keys(Box::new(Kv::open(Box::new(MemoryTables::new())).map_err(failed)?))
-            }
-            Data::Redis => Content::Redis(Box::new(ValueFile::new().map_err(failed)?)),
+        catalog: &CatalogAt,
+        serving: &Keyspace,
+        at_ms: Option<i64>,
+    ) -> Result<Option<Found<Content>>, Failure> {
+        let restore = |accepts_loss| {
+            let candidates = archive.restorer().in_catalog(catalog, serving, at_ms);
+            archive.restore(candidates, at_ms, accepts_loss)
         };
-        Ok((None, empty))
+        let found = match restore(false) {
+            Ok(found) => found,
+            Err(failure) => self.accept(&failure.to_string()).and_then(|()| restore(true))?,
+        };
+
+        match &found {
+            Some(found) => archive.warn(found),
+            // Without it, the cluster would have no users and no access control.
+            None if serving.id == DEFAULT_GROUP => {
+                return Err(Failure::new(unlisted(&serving.name)));
+            }
+            None => self.accept(&unlisted(&serving.name))?,
+        }
+        Ok(found)
     }
+}
+
+fn empty(data: Data) -> Result<Content, Failure> {
+    Ok(match data {
+        Data::Keys => {
+            Content::Keys(Box::new(Kv::open(Box::new(MemoryTables::new())).map_err(failed)?))
+        }
+        Data::Redis => Content::Redis(Box::new(ValueFile::new().map_err(failed)?)),
+    })
 }
 
 fn source_of(archive: &Archive<'_>, name: &str, content: Content) -> Result<Source, Failure> {

@@ -1,6 +1,6 @@
 //! `quorate backup status`.
 
-use super::archive::Archive;
+use super::archive::{Archive, NO_AGREED_TIME};
 use super::moment::show;
 use super::options::{Context, Origin};
 use quorate_archive::{ArchivedKeyspace, Manifest, Window};
@@ -35,6 +35,9 @@ impl Args {
         if archive.is_of_cluster() && problems.is_empty() {
             problems = late_keyspaces(context, &mut archive)?;
             problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
+        }
+        if archive.is_of_cluster() && !archive.info.is_time_agreed {
+            eprintln!("warning: {NO_AGREED_TIME}, and new moments may get wrong times");
         }
         problems.extend(archive.fork.clone().filter(|_| archive.is_of_cluster()));
         print(context, &archive, &problems)?;

@@ -3,11 +3,12 @@
 use super::archive::{Archive, Content, unlisted};
 use super::options::{Context, Origin};
 use crate::load::report::Report;
-use quorate_archive::{ArchivedKeyspace, Manifest, ReadError};
+use quorate_archive::{ArchivedKeyspace, Found, Manifest, ReadError};
 use quorate_backup::ValueFileError;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use quorate_health::text::bytes;
+use quorate_node::declaration::Keyspace;
 use serde_json::json;
 
 /// Restore everything into a temporary place, and compare the state hashes with those that the
@@ -111,8 +112,8 @@ impl Args {
 
     /// Describes the keyspaces in the newest catalog that have no moment.
     fn unlisted(&self, archive: &mut Archive<'_>) -> Result<Vec<String>, Failure> {
-        let catalog = match archive.catalog(i64::MAX) {
-            Ok(catalog) => catalog,
+        let catalog = match archive.catalog(None) {
+            Ok(catalog) => catalog.declarations,
             Err(failure) => {
                 return Ok(self
                     .keyspace
@@ -162,8 +163,11 @@ fn load_newest(
     archive: &Archive<'_>,
     keyspace: &ArchivedKeyspace,
 ) -> Result<Option<Result<Report, ValueFileError>>, ReadError> {
-    let Some(at_ms) = keyspace.last_moment(i64::MAX) else { return Ok(None) };
-    let content = archive.read_at(&keyspace.declaration, at_ms)?;
+    let read = &mut |keyspace: &Keyspace, at_ms| archive.read_at(keyspace, at_ms);
+    let found = archive.restorer().restore(keyspace.clone().into(), None, false, read);
+    let Some(Found { content, .. }) = found.map_err(|failure| failure.error)? else {
+        return Ok(None);
+    };
     let loaded = match &content {
         Content::Redis(file) => file.datasets().try_for_each(|part| part.map(drop)),
         // A store has them already, with the state hash of the cluster.

@@ -238,6 +238,7 @@ fn draw_plain(seed: u64, options: &DrawOptions) -> Scenario {
 
     if options.has(Feature::Backup) {
         add_backup(seed, &mut scenario.settings);
+        add_wrong_clock(seed, &mut scenario);
     }
     scenario
 }
@@ -287,6 +288,23 @@ fn add_backup(seed: u64, settings: &mut crate::scenario::Settings) {
     settings.bounds.pending_reads = settings.bounds.pending_reads.max(2);
     let kib = &mut settings.bounds.log_retention_kib;
     *kib = if seed % 4 == 3 { (*kib).max(1) } else { crate::scenario::Bounds::AMPLE_LOG_KIB };
+}
+
+/// In one of three runs with Redis data, one clock is two minutes off, and the others are right.
+fn add_wrong_clock(seed: u64, scenario: &mut Scenario) {
+    const STREAM: u64 = 0x636c_6f63_6b21_2121;
+    let mut rng = Rng::new(Rng::new(seed ^ STREAM).next_u64());
+    let hosts = scenario.hosts();
+    if let Some(redis) = &mut scenario.redis
+        && scenario.nodes >= 3
+        && scenario.leaderless.is_empty()
+        && rng.chance(1, 3)
+    {
+        let sign = if rng.chance(1, 2) { 1 } else { -1 };
+        redis.skews_ms = vec![0; hosts as usize];
+        redis.skews_ms[rng.below(scenario.nodes) as usize] =
+            sign * crate::scenario::RedisSettings::WRONG_CLOCK_MS;
+    }
 }
 
 fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {

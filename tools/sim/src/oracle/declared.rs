@@ -26,7 +26,7 @@ impl<T> Declared<T> {
         Declared { all: vec![first], complete: Position(0), removed: BTreeSet::new() }
     }
 
-    pub(super) fn newest(&self) -> &T {
+    pub(crate) fn newest(&self) -> &T {
         self.all.last().expect("there is a first declaration")
     }
 

@@ -45,11 +45,19 @@ fn is_default(durability: &Durability) -> bool {
 }
 
 impl RedisSettings {
+    /// A clock that differs by this much is wrong, and the members correct it. Others are inexact.
+    pub const WRONG_CLOCK_MS: i64 = 120_000;
+
     /// How far a node's wall clock is ahead at the start.
     #[must_use]
     pub fn skew_ms(&self, node: u64) -> i64 {
         let position = node.checked_sub(1).and_then(|position| usize::try_from(position).ok());
         position.and_then(|position| self.skews_ms.get(position)).copied().unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn has_wrong_clock(&self) -> bool {
+        self.skews_ms.iter().any(|skew_ms| skew_ms.abs() >= Self::WRONG_CLOCK_MS)
     }
 
     #[must_use]

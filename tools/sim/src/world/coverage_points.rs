@@ -39,6 +39,14 @@ quorate_types::coverage_points! {
     OLDER_DISK_REFUSED, "healing: a peer refused a disk that was rolled back";
     CLONE_REFUSED, "healing: a peer refused a clone";
     MOMENT_RESTORED, "backup: a moment was restored and compared with the logs";
+    RESTORED_WITH_WRONG_CLOCK, "backup: the times of a moment were checked although one clock was wrong";
+    LOST_IN_CONVERSION, "restore: the cluster was lost during a conversion";
+    LOST_IN_COPY, "restore: the cluster was lost during a copy";
+    LOST_IN_LOAD, "restore: the cluster was lost during an undo or another load";
+    LOST_IN_SPLIT, "restore: the cluster was lost during a split";
+    LOST_IN_DELETION, "restore: the cluster was lost during the deletion of a keyspace";
+    LOST_IN_RECOVERY, "restore: the cluster was lost during a forced recovery";
+    REPLACED_SHARDS_RESTORED, "restore: a keyspace came from the shards that a job had replaced";
     MAJORITY_RECOVERED, "recover: the job ended after a shard had lost its majority";
     DEFAULT_RECOVERED, "recover: the job ended after the default keyspace had lost its majority";
     MARKED_DEAD, "repair: a controller marked a silent member as dead";

@@ -64,6 +64,7 @@ pub struct World {
     requests: Requests,
     sessions: Sessions,
     backups: operations::restores::Backups,
+    losses: operations::lost_cluster::Losses,
     undos: operations::undos::Undos,
     recovery: operations::recovery::Progress,
     healing: healing::Healing,
@@ -86,6 +87,7 @@ impl World {
             requests: Requests::new(scenario),
             sessions: Sessions::default(),
             backups: operations::restores::Backups::default(),
+            losses: operations::lost_cluster::Losses::default(),
             undos: operations::undos::Undos::default(),
             recovery: operations::recovery::Progress::default(),
             healing: healing::Healing::default(),
@@ -203,7 +205,7 @@ impl World {
                 self.change_keyspace(change, attempt, proposal);
             }
             Event::FeedUndo { change } => self.feed_undo(change),
-            Event::Upload { name, content } => _ = self.backups.objects.insert(name, content),
+            Event::Upload { name, content } => self.on_upload(name, content),
             Event::CheckBackup => self.backups.check(&mut self.env),
             Event::Recover => self.recover(),
             Event::Upkeep { node, incarnation } => self.on_upkeep(node, incarnation),

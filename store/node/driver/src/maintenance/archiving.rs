@@ -275,6 +275,7 @@ impl Session<'_> {
     async fn confirm(&self, led: &LedShard) -> Option<Confirmed> {
         let LedShard { keyspace, shard, term } = led;
         let group = &shard.group;
+        let was_time_agreed = self.node.is_time_agreed();
         let began_ms = self.node.unix_ms();
         let default = self.node.default_keyspace();
         let (leading, leader) = if keyspace.has_leader() {
@@ -304,6 +305,7 @@ impl Session<'_> {
             keyspace,
             began_ms,
             ended_ms,
+            is_time_agreed: was_time_agreed && self.node.is_time_agreed(),
             state,
         })
     }

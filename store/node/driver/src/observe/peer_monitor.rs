@@ -1,11 +1,12 @@
 //! The [`Monitor`] of this node, for all threads. The first executor runs it.
 
+use crate::clock::Clock;
 use crate::observe::meters::Traffic;
 use arc_swap::ArcSwap;
 use quorate_control::monitor::{Monitor, Options, Protocols};
 use quorate_membership::failure_detector::PhiThreshold;
-use quorate_node::Rooms;
 use quorate_node::links::Connection;
+use quorate_node::{ClockBounds, Rooms, WallTime};
 use quorate_types::{Lock, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,6 +22,8 @@ pub struct PeerMonitor {
     rooms: ArcSwap<Rooms>,
     /// Whether they have a full member. Usually, a write reads only this.
     has_full_member: AtomicBool,
+    /// Another copy, for the requests with Redis data.
+    clock_bounds: ArcSwap<ClockBounds>,
     /// For each executor, the peers to which one of its connections is closed.
     closed: Mutex<BTreeMap<usize, BTreeSet<NodeId>>>,
 }
@@ -39,6 +42,7 @@ impl PeerMonitor {
         PeerMonitor {
             rooms: ArcSwap::new(monitor.disks().rooms().clone()),
             has_full_member: AtomicBool::new(false),
+            clock_bounds: ArcSwap::from_pointee(monitor.clocks().bounds()),
             monitor: Mutex::new(monitor),
             closed: Mutex::default(),
         }
@@ -54,7 +58,17 @@ impl PeerMonitor {
             self.rooms.store(rooms.clone());
             self.has_full_member.store(rooms.full_member().is_some(), Ordering::Release);
         }
+        let bounds = monitor.clocks().bounds();
+        if bounds != **self.clock_bounds.load() {
+            self.clock_bounds.store(Arc::new(bounds));
+        }
         result
+    }
+
+    /// Reads the wall clock, and takes no lock.
+    #[inline]
+    pub fn wall_time(&self, clock: &Clock) -> WallTime {
+        self.clock_bounds.load().time(clock.now(), clock.unix())
     }
 
     /// The room of all members. `None` while none is full, so that every shard may grow.

@@ -509,7 +509,7 @@ impl Executor {
                 completions.push((sequence, Completion::Redis(response)));
             }
             Effect::Redis { group, message } => {
-                let unix = self.node.clock.unix();
+                let unix = self.node.shared.monitor.wall_time(&self.node.clock);
                 self.apply(group, MachineInput::Redis { message, unix });
             }
             Effect::Fail { sequence, failure } => {

@@ -394,7 +394,7 @@ impl Applier {
         self.inline.now = now;
         if now >= self.inline.wall_clock_due_at {
             self.inline.wall_clock_due_at = now + WALL_CLOCK_INTERVAL;
-            machine.set_unix_time(now, self.clock.unix());
+            machine.set_unix_time(now, self.shared.monitor.wall_time(&self.clock));
         }
 
         self.inline.requests = (self.inline.requests + 1) % MEASURED_ONE_IN;
@@ -481,6 +481,11 @@ impl Applier {
         self.inline.now = now;
         let traced = self.traced(&job);
         let Some(hosted) = &mut self.hosted else { return };
+
+        // An idle leader writes entries, too, and they need the time.
+        if let (MachineInput::Tick, Machine::Redis(machine)) = (&job.input, &mut hosted.machine) {
+            machine.set_unix_time(now, self.shared.monitor.wall_time(&self.clock));
+        }
 
         let effects = &mut self.effects;
         let applies = matches!(job.input, MachineInput::Apply { .. });

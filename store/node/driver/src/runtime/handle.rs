@@ -215,9 +215,17 @@ impl Handle {
     /// The Unix time in milliseconds, by the clocks of most members.
     #[must_use]
     pub fn unix_ms(&self) -> i64 {
-        let now = self.inner.clock.now();
-        let own = self.inner.clock.unix();
-        self.inner.shared.monitor.with(|monitor| monitor.common_time(now, own)).unwrap_or(own).0
+        self.inner.shared.monitor.wall_time(&self.inner.clock).unix().0
+    }
+
+    /// Whether this node knows that the clocks of most members show [`Handle::unix_ms`].
+    #[must_use]
+    pub fn is_time_agreed(&self) -> bool {
+        let clock = &self.inner.clock;
+        self.inner
+            .shared
+            .monitor
+            .with(|monitor| monitor.clocks().is_agreed(clock.now(), clock.unix()))
     }
 
     /// The time since this node has started.

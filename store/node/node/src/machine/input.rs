@@ -6,11 +6,11 @@ use crate::forced_recovery::Order;
 use crate::input::{Input, SnapshotChunk};
 use crate::machine::tables::StoredState;
 use crate::messages::redis_messages::{RedisResponse, ToMachine};
+use crate::wall_clocks::WallTime;
 use quorate_consensus::raft::Entry;
 use quorate_kv::watch::{StreamId, WatchMessage, WatchRequest};
 use quorate_kv::{Outcome, Refusal, View};
 use quorate_membership::ClusterMetadata;
-use quorate_redis_data::UnixMs;
 use quorate_redis_data::pubsub::Message;
 use quorate_types::codec::DecodeError;
 use quorate_types::{LeaseId, LogIndex, RequestFailure, Revision, Term};
@@ -61,8 +61,7 @@ pub enum MachineInput {
     /// A message from the group or a client to a Redis machine.
     Redis {
         message: ToMachine,
-        /// The wall clock.
-        unix: UnixMs,
+        unix: WallTime,
     },
     /// The keyspace has another declaration.
     Declare(Arc<Keyspace>),

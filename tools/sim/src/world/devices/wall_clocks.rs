@@ -1,9 +1,8 @@
-//! The wall clocks of the hosts. The members of a cluster with leaderless keyspaces compare them,
-//! as in the driver.
-//!
-//! Leaders use the clock of their own node. Leaderless replicas use the time that most clocks show,
-//! so some of them can be very wrong.
+//! The wall clocks of the hosts. In runs with leaderless keyspaces or a wrong clock, the members
+//! compare them, as in the driver. They use the time that most clocks show, so some clocks can be
+//! very wrong.
 
+use crate::scenario::RedisSettings;
 use crate::world::MS;
 use crate::world::environment::Environment;
 use crate::world::environment::timing_seed::Topic;
@@ -16,6 +15,8 @@ const BEGINNING_MS: i64 = 1_700_000_000_000;
 const SKEW_MAX_MS: u64 = 50;
 /// The skew of a wrong clock, in either direction.
 const WRONG_MS: (u64, u64) = (2_000, 10_000);
+/// The error that is left after a node has corrected its clock: the longest round trip that counts.
+pub const CORRECTED_ERROR_MS: i64 = 1_010;
 
 pub struct WallClock {
     /// How far it is ahead of simulated time without faults.
@@ -36,10 +37,12 @@ impl WallClock {
         UnixMs(true_unix_ms(now) + self.ahead_ms)
     }
 
-    /// The time that it shows, in seconds.
+    /// The time of a controller, in seconds. It is inexact, but a wrong clock is corrected.
     #[must_use]
     pub fn unix_s(&self, now: Time) -> u64 {
-        u64::try_from(self.unix(now).0 / 1000).unwrap_or_default()
+        let is_wrong = self.skew_ms.abs() >= RedisSettings::WRONG_CLOCK_MS;
+        let unix_ms = self.unix(now).0 - if is_wrong { self.skew_ms } else { 0 };
+        u64::try_from(unix_ms / 1000).unwrap_or_default()
     }
 
     #[must_use]

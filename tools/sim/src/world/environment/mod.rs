@@ -13,7 +13,7 @@ pub(crate) mod timing_seed;
 pub(crate) mod workers;
 
 use crate::oracle::Oracle;
-use crate::scenario::Scenario;
+use crate::scenario::{RedisSettings, Scenario};
 use crate::trace::{Actor, EventKind, Trace};
 use crate::violation::Invariant;
 use crate::world::environment::checks::Checks;
@@ -34,6 +34,8 @@ pub struct Environment {
     /// The entries of each group, and when a node has first applied them. Only with a continuous
     /// backup.
     pub applied: BTreeMap<GroupId, Vec<(Time, Entry)>>,
+    /// Whether a leader has used a wrong time while it knew too few clocks to correct it.
+    pub was_time_unknown: bool,
 }
 
 impl Environment {
@@ -47,6 +49,7 @@ impl Environment {
             keyspaces,
             timeline,
             applied: BTreeMap::new(),
+            was_time_unknown: false,
         }
     }
 
@@ -78,7 +81,18 @@ impl Environment {
         // Groups are placed on a few nodes once all of them are upgraded.
         let is_placed = self.scenario.redis.as_ref().is_some_and(|redis| redis.replicas.is_some());
         let has_changes = self.members_change() || self.catalog_changes();
-        has_changes || self.checks.has_shards() || is_placed || self.scenario.settings.detours
+        has_changes || self.compares_clocks() || is_placed || self.scenario.settings.detours
+    }
+
+    #[must_use]
+    pub fn has_wrong_clock(&self) -> bool {
+        self.scenario.redis.as_ref().is_some_and(RedisSettings::has_wrong_clock)
+    }
+
+    /// Whether the members send each other their wall clocks. Other runs are faster without that.
+    #[must_use]
+    pub fn compares_clocks(&self) -> bool {
+        self.checks.has_shards() || self.has_wrong_clock()
     }
 
     /// `id` is about to apply an entry of `group`.

@@ -4,7 +4,7 @@ use crate::scenario::{Settings, Wiped};
 use crate::violation::Invariant;
 use crate::world::devices::clock::HostClock;
 use crate::world::devices::disk::{DATA_DIR, HostDisk};
-use crate::world::devices::wall_clocks::WallClock;
+use crate::world::devices::wall_clocks::{CORRECTED_ERROR_MS, WallClock, true_unix_ms};
 use crate::world::environment::Environment;
 use crate::world::environment::event::{Event, Incarnation, Local, LogJob};
 use crate::world::environment::timing_seed::Topic;
@@ -14,7 +14,7 @@ use quorate_consensus::raft::{Configuration, Entry, HardState, LogWrite, Payload
 use quorate_kv::Kv;
 use quorate_kv::watch::HubOptions;
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Input, LogRequest, MachineInput, StallDetector, ToMachine};
+use quorate_node::{Input, LogRequest, MachineInput, StallDetector, ToMachine, WallTime};
 use quorate_recovery::{OpenError, Opened, OpenedGroup, Plan};
 use quorate_storage::{
     BootstrapRecord, Disk, FaultyDisk, RecoveredGroup, Wal, WalError, WalOptions,
@@ -193,8 +193,28 @@ impl Host {
 
     /// Sends a message to the Redis state machine of `group`.
     pub fn send_to_redis(&mut self, group: GroupId, message: ToMachine, env: &mut Environment) {
-        let unix = self.wall_clock.unix(env.now());
+        let (unix, _) = self.wall_time(env);
         self.queue_machine(group, MachineInput::Redis { message, unix }, env);
+    }
+
+    /// Reads the wall clock as the driver does. Also returns whether most clocks show that time.
+    pub fn wall_time(&mut self, env: &mut Environment) -> (WallTime, bool) {
+        let own = self.wall_clock.unix(env.now());
+        if !env.compares_clocks() {
+            return (own.into(), true);
+        }
+
+        let local = self.clock.local(env.now());
+        let running = self.up();
+        let time = running.monitor.clocks().bounds().time(local, own);
+        let is_agreed = running.monitor.clocks().is_agreed(local, own);
+
+        let is_wrong = (time.unix().0 - true_unix_ms(env.now())).abs() > CORRECTED_ERROR_MS;
+        let leads = || running.workers.groups().any(|group| group.status().is_leader());
+        // Of three clocks, at most one is wrong.
+        let known = running.monitor.clocks().ahead_ms().len();
+        env.was_time_unknown |= is_wrong && known < 3 && leads();
+        (time, is_agreed)
     }
 
     /// Begins a new incarnation and opens the data. With `may_lose_power`, the power sometimes

@@ -20,7 +20,7 @@ impl World {
         let protocols = Protocols {
             probes: settings.failure_detector,
             links: settings.detours,
-            clocks: self.env.checks.has_shards(),
+            clocks: self.env.compares_clocks(),
         };
         let seed = self.env.timeline.decide(Topic::Detector, id).next_u64();
         let local = self.hosts[&id].clock.local(self.env.now());

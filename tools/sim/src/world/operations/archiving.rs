@@ -11,8 +11,9 @@ use crate::world::operations::restores::{FIRST_CONFIRMATION, NodeBackup, policy}
 use crate::world::{MS, World};
 use quorate_archive::{Archiver, Branch, Confirmed, Effect, Input, Job, JobId, Outcome, Round};
 use quorate_consensus::raft::Role;
+use quorate_membership::Stage;
 use quorate_node::ReadRequest;
-use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
+use quorate_types::{Bytes, GroupId, LogIndex, NodeId, Term, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +36,8 @@ impl World {
         }
     }
 
-    fn unix_ms(&self, id: NodeId) -> i64 {
-        self.hosts[&id].wall_clock.unix(self.env.now()).0
+    fn unix_ms(&mut self, id: NodeId) -> i64 {
+        self.hosts[&id].wall_time(&mut self.env).0.unix().0
     }
 
     fn node_backup(&mut self, id: NodeId) -> &mut NodeBackup {
@@ -44,8 +45,18 @@ impl World {
     }
 
     fn led_by(&mut self, id: NodeId) -> BTreeMap<GroupId, Term> {
+        let running = self.host(id).up();
+        // As in the driver, a keyspace that a job fills is backed up only when it serves.
+        let declarations = running.catalog.declarations();
+        let is_loading = |group: GroupId| {
+            let mut hosted = declarations.hosted();
+            hosted.any(|keyspace| {
+                keyspace.id == group.keyspace() && keyspace.restrictions.stage == Stage::Loading
+            })
+        };
+        let led = running.workers.groups();
         let led =
-            self.host(id).up().workers.groups().filter(|group| group.raft().role() == Role::Leader);
+            led.filter(|group| group.raft().role() == Role::Leader && !is_loading(group.id()));
         led.map(|group| (group.id(), group.raft().term())).collect()
     }
 
@@ -106,7 +117,7 @@ impl World {
 
     pub(crate) fn on_backup_confirmed(&mut self, id: NodeId, group: GroupId, sequence: u64) {
         let term = self.led_by(id).remove(&group);
-        let ended_ms = self.unix_ms(id);
+        let (ended, is_time_agreed) = self.hosts[&id].wall_time(&mut self.env);
         let running = self.host(id).up();
         let keyspace = running
             .catalog
@@ -127,7 +138,8 @@ impl World {
             term,
             keyspace: Arc::new(keyspace),
             began_ms,
-            ended_ms,
+            ended_ms: ended.unix().0,
+            is_time_agreed,
             state,
         });
         if self.healed_at.is_some() {
@@ -156,12 +168,16 @@ impl World {
 
     /// Only a limit of the log, a damaged disk, a snapshot from another node or a clock that jumps
     /// explains a gap. So does a forced recovery, which begins a new log.
-    fn on_backup_gap(&mut self, id: NodeId, group: GroupId) {
-        let has_log = self.env.scenario.settings.bounds.log_retention_kib >= Bounds::AMPLE_LOG_KIB
+    fn has_whole_log(&self, id: NodeId) -> bool {
+        self.env.scenario.settings.bounds.log_retention_kib >= Bounds::AMPLE_LOG_KIB
             && self.counts.snapshots == 0
             && !self.recovery.has_begun
-            && !self.hosts[&id].disk.is_harmed();
-        if has_log && crate::world::operations::restores::clock_error_ms(&self.env).is_some() {
+            && !self.hosts[&id].disk.is_harmed()
+            && crate::world::operations::restores::clock_error_ms(&self.env).is_some()
+    }
+
+    fn on_backup_gap(&mut self, id: NodeId, group: GroupId) {
+        if self.has_whole_log(id) {
             self.env.report_violation(
                 Invariant::Backup,
                 format!("Node {id} leaves a gap in the backup of shard {group}."),
@@ -198,6 +214,17 @@ impl World {
             delay,
             Local::BackupJob { id: job_id, job, fails },
         );
+    }
+
+    pub(crate) fn on_upload(&mut self, name: String, content: Bytes) {
+        // Only a manifest changes what a restore finds.
+        let is_manifest = name.starts_with("manifests/");
+        self.backups.objects.insert(name, content.clone());
+        if is_manifest {
+            let has_log = self.hosts.ids().into_iter().all(|id| self.has_whole_log(id));
+            self.losses.on_manifest(content, has_log, &mut self.env);
+            self.losses.check(&self.backups, &mut self.env);
+        }
     }
 
     pub(crate) fn on_backup_job(&mut self, id: NodeId, job_id: JobId, job: Job, fails: bool) {

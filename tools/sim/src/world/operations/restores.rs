@@ -1,10 +1,10 @@
 //! The bucket of a continuous backup. Restores moments from it, and compares them with the logs
 //! that the nodes applied.
 
-use crate::scenario::{Bounds, FaultKind};
+use crate::scenario::{Bounds, FaultKind, RedisSettings};
 use crate::violation::Invariant;
-use crate::world::coverage_points::MOMENT_RESTORED;
-use crate::world::devices::wall_clocks::true_unix_ms;
+use crate::world::coverage_points::{MOMENT_RESTORED, RESTORED_WITH_WRONG_CLOCK};
+use crate::world::devices::wall_clocks::{CORRECTED_ERROR_MS, true_unix_ms};
 use crate::world::environment::Environment;
 use crate::world::environment::event::Event;
 use crate::world::environment::timing_seed::Topic;
@@ -13,7 +13,7 @@ use quorate_archive::{
     Reader, Restored, Source, Window,
 };
 use quorate_consensus::raft::{Entry, Payload};
-use quorate_node::declaration::{DATABASES_MAX, Data};
+use quorate_node::declaration::{DATABASES_MAX, Data, Keyspace};
 use quorate_node::{EntrySequence, RedisEntry};
 use quorate_redis_data::{Dataset, TransactionId};
 use quorate_table::{MemoryTables, TableError, Tables};
@@ -58,7 +58,8 @@ pub fn policy(env: &Environment) -> Policy {
     }
 }
 
-/// By how much two times can differ that should be equal. `None` if clocks jump or are wrong.
+/// By how much two times can differ that should be equal. `None` if clocks jump, or if a wrong
+/// one was not corrected.
 pub fn clock_error_ms(env: &Environment) -> Option<i64> {
     let scenario = &env.scenario;
     let is_of_clock = |kind: &FaultKind| {
@@ -73,14 +74,24 @@ pub fn clock_error_ms(env: &Environment) -> Option<i64> {
         .redis
         .iter()
         .flat_map(|redis| &redis.skews_ms)
-        .map(|skew| skew.abs())
+        .map(|skew| match skew.abs() {
+            RedisSettings::WRONG_CLOCK_MS.. => CORRECTED_ERROR_MS / 2,
+            skew_ms => skew_ms,
+        })
         .max()
         .unwrap_or(0);
     let drift_ppm =
         scenario.settings.clocks.iter().map(|clock| clock.drift_ppm.abs()).max().unwrap_or(0);
     let is_steady = scenario.leaderless.is_empty()
+        && !env.was_time_unknown
         && !scenario.faults.iter().any(|fault| is_of_clock(&fault.kind));
     is_steady.then_some(2 * (skew_ms + drift_ppm * scenario.faulty_ms as i64 / 1_000_000) + 3)
+}
+
+/// The same for the entries of a keyspace. Those with etcd keys get their times from any node, even
+/// if it has just started.
+pub fn entry_error_ms(keyspace: &Keyspace, env: &Environment) -> Option<i64> {
+    clock_error_ms(env).filter(|_| keyspace.data == Data::Redis || !env.has_wrong_clock())
 }
 
 impl Source for Backups {
@@ -213,6 +224,10 @@ impl Backups {
             match reader.shards_at(at_ms).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
                 Ok(shards) => {
                     MOMENT_RESTORED.reach();
+                    let error_ms = entry_error_ms(&keyspace.declaration, env);
+                    if error_ms.is_some() && env.has_wrong_clock() {
+                        RESTORED_WITH_WRONG_CLOCK.reach();
+                    }
                     check_moment(at_ms, error_ms, shards, &logs)
                 }
                 Err(ReadError::TooEarly) if error_ms.is_none_or(is_at_start) => Ok(()),
@@ -243,7 +258,7 @@ fn stamp_ms(entry: &Entry) -> Option<i64> {
 type FirstStates = BTreeMap<usize, (LogIndex, Dataset)>;
 
 /// What has happened in a shard.
-struct Log<'a> {
+pub struct Log<'a> {
     entries: &'a [(Time, Entry)],
     hashes: BTreeMap<LogIndex, StateHash>,
     /// The indexes of its splits, with their children.
@@ -256,10 +271,7 @@ struct Log<'a> {
 
 impl Log<'_> {
     /// The logs of all shards that exist, by their numbers.
-    fn of_keyspace<'a>(
-        keyspace: &quorate_node::declaration::Keyspace,
-        env: &'a Environment,
-    ) -> BTreeMap<usize, Log<'a>> {
+    pub fn of_keyspace<'a>(keyspace: &Keyspace, env: &'a Environment) -> BTreeMap<usize, Log<'a>> {
         let first = keyspace
             .shard_set()
             .iter()
@@ -309,8 +321,35 @@ impl Log<'_> {
     }
 }
 
+/// A restore adds `ahead_ms` to each deadline. That must turn the time of the last entry into a
+/// true time, and so must the stamp of the entry.
+fn check_deadlines(
+    log: &Log<'_>,
+    upto: LogIndex,
+    ahead_ms: i64,
+    error_ms: i64,
+) -> Result<(), String> {
+    let included = log.entries.iter().filter(|(_, entry)| entry.index <= upto);
+    let Some((applied_at, last)) =
+        included.rev().find_map(|(at, entry)| Some((*at, redis_entry(entry)?)))
+    else {
+        return Ok(());
+    };
+
+    // Without a later entry, the difference is a snapshot's, and the log may have lost time.
+    let earliest_ms = true_unix_ms(Time(0)) - error_ms;
+    let latest_ms = true_unix_ms(applied_at) + RedisSettings::WRONG_CLOCK_MS / 2 + error_ms;
+    for ahead_ms in [ahead_ms, last.stamp.ahead_ms] {
+        if !(earliest_ms..=latest_ms).contains(&(last.at.0 + ahead_ms)) {
+            let wrong_ms = last.at.0 + ahead_ms - true_unix_ms(applied_at);
+            return Err(format!("moves the deadlines of keys by {wrong_ms} ms"));
+        }
+    }
+    Ok(())
+}
+
 /// `shards` has the last one first.
-fn check_moment(
+pub fn check_moment(
     at_ms: i64,
     error_ms: Option<i64>,
     shards: Vec<(usize, LogIndex, Restored)>,
@@ -344,6 +383,10 @@ fn check_moment(
         }
 
         let Restored::Redis(mut restored) = data else { continue };
+        if let Some(error_ms) = error_ms {
+            check_deadlines(log, upto, restored.ahead_ms, error_ms)?;
+        }
+
         let prepared: BTreeSet<TransactionId> = restored.prepared_transactions().collect();
         let read = restored.finish_all(&mut decided).and_then(|()| restored.read(&mut |_| Ok(())));
         let found = read.map_err(|error| format!("fails: {error}"))?;

@@ -343,9 +343,8 @@ impl Keyspace {
     }
 
     fn send_to_machine(&self, shard: &ShardHandle, message: ToMachine) {
-        shard
-            .apply
-            .send(ApplyJob::new(MachineInput::Redis { message, unix: self.node.clock.unix() }));
+        let unix = self.node.shared.monitor.wall_time(&self.node.clock);
+        shard.apply.send(ApplyJob::new(MachineInput::Redis { message, unix }));
     }
 
     /// The input of the router for a request that has ended. Without a completion, the node has

@@ -75,7 +75,7 @@ impl EntrySequence {
 /// What restores and followers need to know about an entry, without decoding its effects.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct EntryStamp {
-    /// How far the wall clock of the leader was ahead of [`RedisEntry::at`].
+    /// How far the common time of the members was ahead of [`RedisEntry::at`].
     pub ahead_ms: i64,
     /// Those that no earlier entry may have.
     pub causes: Causes,

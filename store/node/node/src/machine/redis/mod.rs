@@ -57,11 +57,12 @@ use crate::machine::failure::MachineFailure;
 use crate::machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput};
 use crate::machine::tables::{StoredState, TableSpace};
 use crate::messages::redis_messages::{RedisRequest, ToGroup, ToMachine};
+use crate::wall_clocks::WallTime;
 use backups::Backups;
 use entry::EntryKind;
 use quorate_consensus::raft::{Configuration, Entry, Payload, SnapshotMeta};
 use quorate_redis_data::pubsub::SubscriberInterest;
-use quorate_redis_data::{DatabaseSize, Dataset, HashSeed, MemoryMeter, ShardRequest, UnixMs};
+use quorate_redis_data::{DatabaseSize, Dataset, HashSeed, MemoryMeter, ShardRequest};
 use quorate_table::{Persist, ShardEngine, TableError, Tables};
 use quorate_types::{GroupId, LogIndex, NodeId, Rng, StateHash, Term, Time};
 use rows::Position;
@@ -190,8 +191,8 @@ impl RedisMachine {
         self.replica.steps()
     }
 
-    /// Sets the wall clock for [`RedisMachine::execute_inline`].
-    pub fn set_unix_time(&mut self, now: Time, unix: UnixMs) {
+    /// Sets the wall clock for [`RedisMachine::execute_inline`], and for ticks.
+    pub fn set_unix_time(&mut self, now: Time, unix: WallTime) {
         self.replica.set_unix_time(now, unix);
     }
 

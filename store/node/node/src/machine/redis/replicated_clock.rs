@@ -5,8 +5,8 @@
 //!
 //! **Idea:** like leases (ADR 5), keys use a time that the log replicates. Each entry contains the
 //! time of its execution, and the leader adds the time on its monotonic clock since then. The first
-//! leader starts with its wall clock, so this time is close to every correct wall clock. If a
-//! leader's wall clock differs, it converts the absolute times that clients send (`EXPIREAT`).
+//! leader starts with the [common time](crate::WallClocks) of the members. If that differs later, a
+//! leader converts absolute times: those that clients send (`EXPIREAT`), and those of backups.
 //!
 //! **Invariant:** this time never goes back, and is never faster than the leader's monotonic clock.
 //!
@@ -24,6 +24,7 @@
 //! sender. In both cases, a restart adds nothing. So a replica with keys that expire makes its own
 //! time durable for each leader.
 
+use crate::wall_clocks::WallTime;
 use quorate_redis_data::UnixMs;
 use quorate_types::{NodeId, Term, Time, bug, reach};
 use std::time::Duration;
@@ -60,12 +61,14 @@ pub struct Moment {
     pub term: Term,
     /// The wall clock of `node` at that moment; 0 if it was not known.
     pub unix: UnixMs,
+    /// How far that clock was ahead of the common time.
+    pub skew_ms: i64,
     pub node: NodeId,
 }
 
 impl Moment {
     pub const NONE: Moment =
-        Moment { at: UnixMs(0), term: Term(0), unix: UnixMs(0), node: NodeId(0) };
+        Moment { at: UnixMs(0), term: Term(0), unix: UnixMs(0), skew_ms: 0, node: NodeId(0) };
 }
 
 #[derive(Debug)]
@@ -73,11 +76,13 @@ pub(super) struct ReplicatedClock {
     me: NodeId,
     /// The wall clock minus this node's time, in ms.
     offset_ms: Option<i64>,
+    /// How far the wall clock is ahead of the common time, if that is known.
+    skew_ms: Option<i64>,
     /// A replicated time, and this node's time at that moment if it is known.
     anchor: (UnixMs, Option<Time>),
     /// The term of the leader whose time the anchor has.
     term: Term,
-    /// How far the wall clock is ahead of the replicated time.
+    /// How far the common time is ahead of the replicated time.
     ahead_ms: i64,
     /// The last stored time from before the restart, until it is no longer needed.
     stopped: Option<Moment>,
@@ -98,6 +103,7 @@ impl ReplicatedClock {
         ReplicatedClock {
             me,
             offset_ms: None,
+            skew_ms: None,
             anchor: (last.at, None),
             term: last.term,
             ahead_ms: 0,
@@ -111,17 +117,18 @@ impl ReplicatedClock {
         self.anchor.1.get_or_insert(now);
     }
 
-    pub fn set_wall_clock(&mut self, now: Time, unix: UnixMs) {
-        self.offset_ms = Some(unix.0.saturating_sub(ms(now)));
+    pub fn set_wall_clock(&mut self, now: Time, time: WallTime) {
+        self.offset_ms = Some(time.own.0.saturating_sub(ms(now)));
+        self.skew_ms = time.common.map(|common| time.own.0.saturating_sub(common.0));
         if self.anchor.0.0 == 0 {
-            self.anchor = (unix, Some(now));
+            self.anchor = (time.unix(), Some(now));
         }
         self.compare(now);
     }
 
-    /// Updates how far the wall clock is ahead.
+    /// Updates how far the common time is ahead.
     fn compare(&mut self, now: Time) {
-        let Some(unix) = self.unix(now) else { return };
+        let Some(unix) = self.common(now) else { return };
         let ahead_ms = unix.0.saturating_sub(self.now(now).0);
         let distance_ms = ahead_ms.unsigned_abs();
         // The time of a restarted replica is old until the next entry. Then it must convert like
@@ -131,8 +138,19 @@ impl ReplicatedClock {
         }
     }
 
-    /// The wall clock, if it is known.
-    pub fn unix(&self, now: Time) -> Option<UnixMs> {
+    /// The common time, or else the wall clock, if that is known.
+    pub fn common(&self, now: Time) -> Option<UnixMs> {
+        self.unix(now).map(|unix| UnixMs(unix.0.saturating_sub(self.skew_ms.unwrap_or(0))))
+    }
+
+    /// Whether no leader has set the time, and this node has only its own clock to do so.
+    pub fn awaits_common_time(&self) -> bool {
+        self.term == Term(0) && self.skew_ms.is_none()
+    }
+
+    /// The wall clock, if it is known. It measures the time since a stop: even a wrong clock does
+    /// that well, and the common time can be unknown after a start.
+    fn unix(&self, now: Time) -> Option<UnixMs> {
         self.offset_ms.map(|offset_ms| UnixMs(ms(now).saturating_add(offset_ms)))
     }
 
@@ -196,6 +214,15 @@ impl ReplicatedClock {
             self.anchor = (self.now(now), Some(now));
             self.stopped = None;
         }
+
+        // The first leader may have counted from its own clock so far.
+        let differs = |common: &UnixMs| common.0.abs_diff(self.now(now).0) >= SAME_MS;
+        if self.term == Term(0)
+            && let Some(common) = self.common(now).filter(differs)
+        {
+            self.anchor = (common, Some(now));
+        }
+
         self.term = term;
         self.compare(now);
     }
@@ -213,7 +240,7 @@ impl ReplicatedClock {
         UnixMs(at.0.saturating_add(passed))
     }
 
-    /// How far the wall clock is ahead of [`ReplicatedClock::now`].
+    /// How far the common time is ahead of [`ReplicatedClock::now`].
     pub fn wall_clock_ahead_ms(&self) -> i64 {
         self.ahead_ms
     }
@@ -227,7 +254,8 @@ impl ReplicatedClock {
     /// The current time, also while the stored one is in use.
     pub fn present(&self, now: Time) -> Moment {
         let unix = self.unix(now).unwrap_or(UnixMs(0));
-        Moment { at: self.now(now), term: self.term, unix, node: self.me }
+        let skew_ms = self.skew_ms.unwrap_or(0);
+        Moment { at: self.now(now), term: self.term, unix, skew_ms, node: self.me }
     }
 
     /// When [`ReplicatedClock::now`] will be later than `at`, in this node's time.
@@ -241,13 +269,13 @@ impl ReplicatedClock {
 #[cfg(test)]
 mod tests {
     use super::{Moment, ReplicatedClock};
-    use crate::bugs;
+    use crate::{WallTime, bugs};
     use quorate_redis_data::UnixMs;
     use quorate_types::{NodeId, Term, Time};
 
     const ME: NodeId = NodeId(1);
     const STOPPED: Moment =
-        Moment { at: UnixMs(1_000), term: Term(1), unix: UnixMs(5_000), node: ME };
+        Moment { at: UnixMs(1_000), term: Term(1), unix: UnixMs(5_000), skew_ms: 0, node: ME };
 
     fn at(ms: u64) -> Time {
         Time::from_millis(ms)
@@ -257,17 +285,42 @@ mod tests {
     fn time_follows_the_leaders_monotonic_clock_and_not_its_wall_clock() {
         let mut clock = ReplicatedClock::new(ME, Moment::NONE);
         clock.begin(at(100));
-        clock.set_wall_clock(at(100), UnixMs(5_000));
+        clock.set_wall_clock(at(100), UnixMs(5_000).into());
         assert_eq!(clock.now(at(200)), UnixMs(5_100), "it starts with the first wall clock");
         // The wall clock is set an hour ahead, then back.
-        clock.set_wall_clock(at(200), UnixMs(3_605_100));
+        clock.set_wall_clock(at(200), UnixMs(3_605_100).into());
         assert_eq!((clock.now(at(300)), clock.wall_clock_ahead_ms()), (UnixMs(5_200), 3_600_000));
-        clock.set_wall_clock(at(300), UnixMs(5_210));
+        clock.set_wall_clock(at(300), UnixMs(5_210).into());
         assert_eq!((clock.now(at(300)), clock.wall_clock_ahead_ms()), (UnixMs(5_200), 0));
         // Another node leads, and this one takes over from it.
         clock.follow(at(400), UnixMs(5_290), Term(1));
         clock.lead(at(1_000), Term(9));
         assert_eq!(clock.now(at(1_000)), UnixMs(5_890));
+    }
+
+    #[test]
+    fn the_first_leader_starts_with_the_common_time() {
+        let mut clock = ReplicatedClock::new(ME, Moment::NONE);
+        clock.set_wall_clock(at(0), WallTime { own: UnixMs(125_000), common: None });
+        assert!(clock.awaits_common_time());
+
+        clock.set_wall_clock(at(7), WallTime { own: UnixMs(125_007), common: Some(UnixMs(5_007)) });
+        assert!(!clock.awaits_common_time());
+        clock.lead(at(8), Term(1));
+        assert_eq!((clock.now(at(9)), clock.wall_clock_ahead_ms()), (UnixMs(5_009), 0));
+        assert_eq!(clock.moment(at(9)).skew_ms, 120_000);
+    }
+
+    #[test]
+    fn a_wrong_clock_measures_only_the_time_since_the_stop() {
+        let stopped = Moment { unix: UnixMs(121_000), skew_ms: 120_000, ..STOPPED };
+        for common in [None, Some(UnixMs(61_000))] {
+            let mut clock = ReplicatedClock::new(ME, stopped);
+            clock.set_wall_clock(at(7), WallTime { own: UnixMs(181_000), common });
+            clock.lead(at(7), Term(9));
+            assert_eq!(clock.now(at(7)), UnixMs(60_900), "{common:?}");
+            assert!(common.is_none() || clock.wall_clock_ahead_ms() == 0);
+        }
     }
 
     #[test]
@@ -278,7 +331,7 @@ mod tests {
             [(499, 0), (2_000, 2_000), (1_900, 2_000), (400, 0), (500, 500), (499, 500), (129, 0)];
         for (age_ms, expect) in ages {
             clock.follow(at(7), UnixMs(5_000 - age_ms), Term(1));
-            clock.set_wall_clock(at(7), UnixMs(5_000));
+            clock.set_wall_clock(at(7), UnixMs(5_000).into());
             assert_eq!(clock.wall_clock_ahead_ms(), expect, "{age_ms}");
         }
     }
@@ -288,11 +341,11 @@ mod tests {
         let check = |followed: Option<i64>, expect: i64| {
             let mut clock = ReplicatedClock::new(ME, STOPPED);
             clock.begin(at(7));
-            clock.set_wall_clock(at(7), UnixMs(65_000));
+            clock.set_wall_clock(at(7), UnixMs(65_000).into());
             followed.into_iter().for_each(|moment| clock.follow(at(7), UnixMs(moment), Term(1)));
             clock.lead(at(7), Term(9));
             assert_eq!(clock.now(at(7)), UnixMs(expect), "{followed:?}");
-            clock.set_wall_clock(at(8), UnixMs(3_665_001));
+            clock.set_wall_clock(at(8), UnixMs(3_665_001).into());
             assert_eq!(clock.now(at(8)), UnixMs(expect + 1), "a leader uses its monotonic clock");
         };
         check(None, 60_900);
@@ -307,7 +360,7 @@ mod tests {
             let mut clock = ReplicatedClock::new(ME, Moment { term, ..STOPPED });
             clock.begin(at(7));
             // The node was down for two seconds, and its wall clock is an hour ahead now.
-            clock.set_wall_clock(at(7), UnixMs(3_607_000));
+            clock.set_wall_clock(at(7), UnixMs(3_607_000).into());
             clock.on_leader(Term(4));
             clock.follow(at(7), UnixMs(3_000), term);
             clock.lead(at(8), Term(9));
@@ -323,13 +376,19 @@ mod tests {
     fn the_time_of_the_stop_is_stored_until_this_node_leads() {
         let mut clock = ReplicatedClock::new(ME, STOPPED);
         clock.begin(at(7));
-        clock.set_wall_clock(at(7), UnixMs(65_000));
+        clock.set_wall_clock(at(7), UnixMs(65_000).into());
         clock.follow(at(7), UnixMs(1_200), Term(1));
         assert_eq!(clock.moment(at(8)), STOPPED, "the node may stop again");
         clock.lead(at(8), Term(9));
         assert_eq!(
             clock.moment(at(8)),
-            Moment { at: UnixMs(60_901), term: Term(9), unix: UnixMs(65_001), node: ME }
+            Moment {
+                at: UnixMs(60_901),
+                term: Term(9),
+                unix: UnixMs(65_001),
+                skew_ms: 0,
+                node: ME
+            }
         );
     }
 
@@ -338,7 +397,7 @@ mod tests {
     fn the_stored_time_of_another_leader_or_another_node_adds_nothing() {
         let time = |me, term| {
             let mut clock = ReplicatedClock::new(me, STOPPED);
-            clock.set_wall_clock(at(7), UnixMs(65_000));
+            clock.set_wall_clock(at(7), UnixMs(65_000).into());
             clock.follow(at(7), UnixMs(1_200), term);
             clock.lead(at(7), Term(9));
             clock.now(at(7)).0

@@ -247,6 +247,7 @@ impl Position {
         }
         row.put_signed(moment.at.0);
         row.put_signed(moment.unix.0);
+        row.put_signed(moment.skew_ms);
         moment.term.encode(&mut row);
         moment.node.encode(&mut row);
         self.causes.encode(&mut row);
@@ -263,7 +264,8 @@ impl Position {
         let last = EntrySequence { epoch: row.varint()?, number: row.varint()? };
         let at = UnixMs(row.signed()?);
         let unix = UnixMs(row.signed()?);
-        let moment = Moment { at, unix, term: row.read()?, node: row.read()? };
+        let moment =
+            Moment { at, unix, skew_ms: row.signed()?, term: row.read()?, node: row.read()? };
         let (causes, splits, fence) = row.read()?;
         let configuration = kept_configuration(&row.rest()).unwrap_or_default();
         Ok(Position {
@@ -286,14 +288,14 @@ pub fn is_deleted(tables: &dyn Read) -> Result<bool, TableError> {
     Ok(Position::read(tables)?.is_deleted)
 }
 
-/// How far the wall clock of the node that wrote these rows was ahead of the time that commands
-/// were executed with. Exported expiry times need this correction.
+/// How far the common time of the members was ahead of the time that commands were executed with,
+/// when these rows were written. Exported expiry times need this correction.
 ///
 /// # Errors
 /// [`TableError`] if the rows cannot be read or are damaged.
 pub fn wall_clock_ahead_ms(tables: &dyn Read) -> Result<i64, TableError> {
-    let Moment { at, unix, .. } = Position::read(tables)?.moment;
-    Ok(if unix.0 == 0 { 0 } else { unix.0.saturating_sub(at.0) })
+    let Moment { at, unix, skew_ms, .. } = Position::read(tables)?.moment;
+    Ok(if unix.0 == 0 { 0 } else { unix.0.saturating_sub(skew_ms).saturating_sub(at.0) })
 }
 
 /// The last valid entry that these rows contain, and the causes of all of them.

@@ -24,6 +24,8 @@ const EXPIRED_PER_ENTRY_MAX: usize = 1_000;
 /// While there are keys with a time to live, an entry is proposed at least this often, so that the
 /// next leader knows the time.
 const TIME_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the first leader of a restored shard checks whether its node knows the common time.
+const COMMON_TIME_INTERVAL: Duration = Duration::from_millis(20);
 /// How often deadlines are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// When a blocking command times out, the leader checks a last time whether there are elements.
@@ -90,6 +92,12 @@ impl SpeculativeReplica {
     }
 
     pub(super) fn take_lead(&mut self, now: Time, term: Term) {
+        // Only a restored shard has deadlines before it has a time. A clock that is ahead would
+        // expire its keys.
+        if self.clock.awaits_common_time() && self.dataset.next_expiry().is_some() {
+            return self.queue.pause_until(now + COMMON_TIME_INTERVAL);
+        }
+
         self.clock.lead(now, term);
         self.dataset.set_wall_clock_ahead(self.clock.wall_clock_ahead_ms());
     }
@@ -317,7 +325,7 @@ impl SpeculativeReplica {
     }
 
     fn stamp(&self, now: Time, batch: &Batch, steps: u64) -> entry::EntryStamp {
-        let ahead_ms = self.clock.unix(now).map_or(0, |unix| unix.0.saturating_sub(batch.at.0));
+        let ahead_ms = self.clock.common(now).map_or(0, |unix| unix.0.saturating_sub(batch.at.0));
 
         let is_of_job = batch
             .responses

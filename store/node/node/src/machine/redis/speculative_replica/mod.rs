@@ -86,6 +86,7 @@ use crate::machine::input::MachineEffect;
 use crate::messages::redis_messages::{
     Origin, Quorum, RedisRequest, RedisResponse, ToGroup, ToMachine,
 };
+use crate::wall_clocks::WallTime;
 use allowance::Allowance;
 use applied_entries::AppliedEntries;
 use cache_limit::CacheLimit;
@@ -97,7 +98,7 @@ use open_entry::OpenEntry;
 use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_redis_data::{
     BarrierRequest, DatabaseSize, Dataset, MemoryMeter, Savepoint, ShardRequest, ShardResponse,
-    Supervisor, UnixMs,
+    Supervisor,
 };
 use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;
@@ -269,7 +270,7 @@ impl SpeculativeReplica {
     }
 
     /// Sets the wall clock.
-    pub fn set_unix_time(&mut self, now: Time, unix: UnixMs) {
+    pub fn set_unix_time(&mut self, now: Time, unix: WallTime) {
         self.clock.set_wall_clock(now, unix);
         self.dataset.set_wall_clock_ahead(self.clock.wall_clock_ahead_ms());
     }
@@ -736,12 +737,11 @@ impl SpeculativeReplica {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        AppliedEntries, EntryKind, Position, SpeculativeReplica, ToMachine, UnixMs, entry,
-    };
+    use super::{AppliedEntries, EntryKind, Position, SpeculativeReplica, ToMachine, entry};
     use crate::declaration::{Data, Keyspace};
     use crate::machine::redis::{Causes, EntrySequence};
     use quorate_consensus::raft::Configuration;
+    use quorate_redis_data::UnixMs;
     use quorate_table::{MemoryTables, Tables};
     use quorate_types::{LogIndex, NodeId, Term, Time};
 
@@ -753,11 +753,11 @@ mod tests {
     fn restarted(now: Time, leads_in: Option<Term>) -> SpeculativeReplica {
         let mut tables = MemoryTables::default();
         let mut before = SpeculativeReplica::of(&tables);
-        before.set_unix_time(Time::from_millis(5), UnixMs(STOPPED));
+        before.set_unix_time(Time::from_millis(5), UnixMs(STOPPED).into());
         before.clock.follow(Time::from_millis(5), UnixMs(STOPPED), Term(1));
         tables.commit(before.stage(Time::from_millis(5), Configuration::default(), 0).1).unwrap();
         let mut replica = SpeculativeReplica::of(&tables);
-        replica.set_unix_time(now, UnixMs(STOPPED + HOUR_MS as i64));
+        replica.set_unix_time(now, UnixMs(STOPPED + HOUR_MS as i64).into());
         replica.on_message(now, ToMachine::LeaderChanged { term: Term(2) }, &mut Vec::new());
         if let Some(term) = leads_in {
             replica.on_role(term, true, &mut Vec::new());
@@ -835,7 +835,7 @@ mod tests {
     #[test]
     fn keys_age_during_an_outage_with_a_write_in_flight() {
         let mut replica = SpeculativeReplica::of(&MemoryTables::default());
-        replica.set_unix_time(Time::from_millis(7), UnixMs(STOPPED));
+        replica.set_unix_time(Time::from_millis(7), UnixMs(STOPPED).into());
         apply(&mut replica, Time::from_millis(7), 1, UnixMs(STOPPED));
 
         // The next entry is committed only when this node is elected, an hour later.
