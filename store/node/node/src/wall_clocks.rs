@@ -55,7 +55,7 @@ impl Reading {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WallTime {
     pub own: UnixMs,
-    /// `None` while the node has other members, but knows none of their clocks.
+    /// `None` until the node knows the members, and another clock if there is one.
     pub common: Option<UnixMs>,
 }
 
@@ -134,7 +134,7 @@ impl WallClocks {
             own_epoch_ms: 0,
             others,
             reported,
-            bounds: ClockBounds { epochs_ms: Some((i64::MIN, i64::MAX)) },
+            bounds: ClockBounds { epochs_ms: None },
         }
     }
 
@@ -145,7 +145,12 @@ impl WallClocks {
         }
         let others = list.present.keys().copied().filter(|id| *id != self.me);
         self.others = others.map(|id| (id, self.others.get(&id).copied().flatten())).collect();
-        self.update_bounds();
+
+        // A new cluster has no members until its first leader lists them. Other shards can have
+        // leaders before that.
+        if !list.present.is_empty() {
+            self.update_bounds();
+        }
     }
 
     /// The median of all clocks is this node's, limited by the two in the middle of the others.
@@ -373,8 +378,10 @@ mod tests {
         }
 
         let mut alone = WallClocks::new(NodeId(1));
-        alone.set_members(&members(3));
-        assert_eq!(alone.bounds().time(now, UnixMs(UNIX_MS)).common, None);
+        for count in [0, 3] {
+            alone.set_members(&members(count));
+            assert_eq!(alone.bounds().time(now, UnixMs(UNIX_MS)).common, None, "{count}");
+        }
         assert!(!alone.is_agreed(now, UnixMs(UNIX_MS)));
     }
 
