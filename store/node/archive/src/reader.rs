@@ -13,7 +13,8 @@ use quorate_kv::Kv;
 use quorate_node::Split;
 use quorate_node::declaration::{Data, Keyspace};
 use quorate_redis_data::bucket;
-use quorate_types::{LogIndex, Revision, ShardSet};
+use quorate_redis_data::transfer::MergeRecord;
+use quorate_types::{LogIndex, Revision, ShardSet, bug};
 use std::collections::BTreeMap;
 
 /// All methods fail with a [`ReadError`].
@@ -75,9 +76,18 @@ impl<'a> Reader<'a> {
         at_ms: i64,
     ) -> Result<impl Iterator<Item = Result<(usize, LogIndex, Restored), ReadError>>, ReadError>
     {
-        Ok(self.replays_at(at_ms)?.map(|replay| {
+        let mut records = Vec::new();
+        Ok(self.replays_at(at_ms)?.map(move |replay| {
             let (shard, upto, replay) = replay?;
-            Ok((shard, upto, replay.into_whole()?))
+            let restored = replay.into_whole()?;
+            if let Restored::Redis(restored) = &restored {
+                records.extend(restored.merge_record().cloned());
+            }
+            // Shard 0 comes last.
+            if shard == 0 {
+                check_merged(&records, at_ms)?;
+            }
+            Ok((shard, upto, restored))
         }))
     }
 
@@ -277,5 +287,20 @@ impl<'a> Reader<'a> {
             }
         }
         errors
+    }
+}
+
+/// Fails if one shard has ended an undo at this moment, and another one has not begun to write it,
+/// because its clock was ahead.
+fn check_merged(records: &[MergeRecord], at_ms: i64) -> Result<(), ReadError> {
+    /// Clocks differ by less. Later, a shard can lack its record only after a forced recovery.
+    const SKEW_MAX_MS: i64 = 10_000;
+
+    bug!(HALF_A_JOB_RESTORED, return Ok(()));
+    match MergeRecord::partial_since(records) {
+        Some((job, before_ms)) if at_ms - before_ms < SKEW_MAX_MS => {
+            Err(ReadError::Unfinished { job: Some(job), before_ms })
+        }
+        _ => Ok(()),
     }
 }

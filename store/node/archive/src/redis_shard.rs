@@ -12,6 +12,7 @@ use crate::slices::{Blocks, Queue, SliceSink, Slicing, changed};
 use crate::source::{MemoryLimits, ReadError};
 use quorate_node::declaration::DATABASES_MAX;
 use quorate_node::wall_clock_ahead_ms;
+use quorate_redis_data::transfer::MergeRecord;
 use quorate_redis_data::{
     Change, Dataset, Effect, SlicesHash, TransactionId, divide_rows, key_digest, load_slice,
 };
@@ -186,9 +187,12 @@ impl RedisShard {
 
     /// The job that has written a part of its keys to this shard, but has not ended. A restore asks
     /// after each entry.
-    #[expect(clippy::unused_self, reason = "a job changes Redis data in one step")]
     pub(crate) fn unfinished_job(&self) -> Option<u64> {
-        None
+        self.merge_record().filter(|_| self.hidden.own.is_partly_merged()).map(|record| record.job)
+    }
+
+    pub(crate) fn merge_record(&self) -> Option<&MergeRecord> {
+        self.hidden.own.merge_record()
     }
 
     /// The transactions that the shard has prepared, and not finished.

@@ -16,7 +16,8 @@ use quorate_types::{bug, layout};
 pub struct MergeRecord {
     /// The version of the catalog that has announced the merge. It identifies the merge.
     pub version: u64,
-    /// How many shards take part.
+    /// The id of its job, and how many shards take part.
+    pub job: u64,
     pub shards: usize,
     pub merge: Merge,
     pub has_ended: bool,
@@ -44,7 +45,7 @@ pub struct Unfinished {
 
 layout! {
     struct MergeRecord {
-        version, shards, merge, has_ended, turn, number, completed, unfinished, first_write_ms, changes, different
+        version, job, shards, merge, has_ended, turn, number, completed, unfinished, first_write_ms, changes, different
     }
     struct Unfinished { database, key, existed }
 }
@@ -72,9 +73,10 @@ pub fn selects(merge: &Merge, database: u16, key: &[u8]) -> bool {
 }
 
 impl MergeRecord {
-    pub(crate) fn new(version: u64, shards: usize, merge: Merge) -> MergeRecord {
+    pub(crate) fn new(version: u64, job: u64, shards: usize, merge: Merge) -> MergeRecord {
         MergeRecord {
             version,
+            job,
             shards,
             merge,
             has_ended: false,
@@ -101,15 +103,15 @@ impl MergeRecord {
         }
     }
 
-    /// If these records of all shards of a keyspace show a part of a merge: the time of its first
-    /// write, in milliseconds since 1970. Before that, the data was whole.
-    pub fn partial_since<'a>(
-        records: impl Iterator<Item = &'a MergeRecord> + Clone,
-    ) -> Option<i64> {
-        let newest = records.clone().max_by_key(|record| record.version)?;
-        let of_newest = records.filter(|record| record.version == newest.version);
+    /// If these records of all shards of a keyspace show a part of a merge: its job, and the time of
+    /// its first write in milliseconds since 1970.
+    #[must_use]
+    pub fn partial_since(records: &[MergeRecord]) -> Option<(u64, i64)> {
+        let newest = records.iter().max_by_key(|record| record.version)?;
+        let of_newest = records.iter().filter(|record| record.version == newest.version);
 
         let ended = of_newest.clone().filter(|record| record.has_ended).count();
-        of_newest.filter_map(|record| record.first_write_ms).min().filter(|_| ended < newest.shards)
+        let first_write_ms = of_newest.filter_map(|record| record.first_write_ms).min()?;
+        (ended < newest.shards).then_some((newest.job, first_write_ms))
     }
 }

@@ -31,6 +31,7 @@ pub struct MergeRequest {
 pub enum MergeStep {
     /// Begins the merge in one of this many shards, or takes it over from an earlier runner.
     Begin {
+        job: u64,
         merge: Merge,
         shards: usize,
     },
@@ -58,7 +59,7 @@ pub enum Piece {
 layout! {
     struct MergeRequest { version, turn, step }
     enum MergeStep: "step of a merge" {
-        1 = Begin { merge, shards },
+        1 = Begin { job, merge, shards },
         2 = Lock(keys),
         3 = Write { number, pieces },
         4 = End,

@@ -81,9 +81,9 @@ impl Dataset {
                 return TransferResponse::Merged(record.into());
             }
             (Some(record), _) => record,
-            (None, MergeStep::Begin { merge, shards }) => {
+            (None, MergeStep::Begin { job, merge, shards }) => {
                 self.end_merge(applied);
-                MergeRecord::new(*version, *shards, merge.clone())
+                MergeRecord::new(*version, *job, *shards, merge.clone())
             }
             (None, _) => return TransferResponse::Lost,
         };

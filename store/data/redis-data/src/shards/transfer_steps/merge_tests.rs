@@ -56,7 +56,7 @@ impl Shard {
     }
 
     fn begin(&mut self, mode: MergeMode) -> TransferResponse {
-        self.step(MergeStep::Begin { merge: merge_of(mode), shards: 1 })
+        self.step(MergeStep::Begin { job: 5, merge: merge_of(mode), shards: 1 })
     }
 
     fn write(&mut self, number: u64, pieces: &[Piece]) -> TransferResponse {
@@ -213,7 +213,7 @@ fn a_keyspace_is_partial_from_the_first_write_to_the_last_end() {
     let record = |version, first_write_ms, has_ended| MergeRecord {
         first_write_ms,
         has_ended,
-        ..MergeRecord::new(version, 2, merge_of(MergeMode::Undo))
+        ..MergeRecord::new(version, 5, 2, merge_of(MergeMode::Undo))
     };
     for (records, since) in [
         ([record(1, Some(3), true), record(2, None, false)], None),
@@ -221,7 +221,11 @@ fn a_keyspace_is_partial_from_the_first_write_to_the_last_end() {
         ([record(2, Some(5), true), record(1, Some(3), true)], Some(5)),
         ([record(2, Some(5), true), record(2, None, true)], None),
     ] {
-        assert_eq!(MergeRecord::partial_since(records.iter()), since, "{records:?}");
+        assert_eq!(
+            MergeRecord::partial_since(&records),
+            since.map(|at_ms| (5, at_ms)),
+            "{records:?}"
+        );
     }
 }
 

@@ -157,7 +157,8 @@ impl Writer {
         };
 
         for number in numbers.iter().filter(|_| has_leader) {
-            let begin = MergeStep::Begin { merge: merge.clone(), shards: numbers.len() };
+            let begin =
+                MergeStep::Begin { job: context.id, merge: merge.clone(), shards: numbers.len() };
             writer.send_step(context, *number, begin);
         }
         writer
