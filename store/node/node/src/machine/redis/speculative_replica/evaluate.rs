@@ -636,10 +636,12 @@ mod tests {
     use crate::input::Input;
     use crate::machine::redis::{EndedScript, ScriptSupervisor};
     use crate::messages::redis_messages::{Origin, ToMachine};
+    use quorate_membership::{Merge, MergeMode, Selection};
     use quorate_redis_data::pubsub::{Message, Notifications, SubscriberInterest};
+    use quorate_redis_data::transfer::{MergeRequest, MergeStep};
     use quorate_redis_data::{
         CacheShare, Command, Eviction, EvictionPolicy, MemoryMeter, ProcessMemory, STEPS_MAX,
-        ShardRequest, ShardResponse, Step, Supervisor, TransactionId, Vote,
+        ShardRequest, ShardResponse, Step, Supervisor, TransactionId, UnixMs, Vote,
     };
     use quorate_resp::Reply;
     use quorate_table::MemoryTables;
@@ -778,6 +780,40 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
+    }
+
+    impl Leader {
+        /// Begins an undo of all keys, which locks these.
+        fn begin_undo(&mut self, locked: Vec<Bytes>) {
+            let merge = Merge { mode: MergeMode::Undo, selection: Selection::default() };
+            for step in [MergeStep::Begin { job: 1, merge, shards: 2 }, MergeStep::Lock(locked)] {
+                let request = MergeRequest { version: 1, turn: 1, step };
+                self.replica.dataset.merge(UnixMs(0), &request, &mut Vec::new());
+            }
+        }
+
+        fn is_fenced(&mut self, body: ShardRequest) -> bool {
+            self.send(Time(1), Origin::Here(7), body);
+            self.replica.work(Time(1), &mut self.effects);
+            self.effects.drain(..).any(|effect| {
+                matches!(
+                    effect,
+                    MachineEffect::Respond { response: Err(RequestFailure::Fenced), .. }
+                )
+            })
+        }
+    }
+
+    #[test]
+    fn a_consumer_that_an_undo_has_refused_does_not_wait() {
+        let mut leader = Leader::new();
+        leader.request(Time(1), 1, &[b"XGROUP", b"CREATE", b"s", b"g", b"$", b"MKSTREAM"]);
+        leader.begin_undo(Vec::new());
+
+        let read =
+            command(&[b"XREADGROUP", b"GROUP", b"g", b"c", b"BLOCK", b"0", b"STREAMS", b"s", b">"]);
+        assert!(leader.is_fenced(ShardRequest::Commands(vec![read])));
+        assert!(leader.replica.waiters.is_empty());
     }
 
     #[test]

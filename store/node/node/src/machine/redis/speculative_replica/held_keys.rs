@@ -44,6 +44,8 @@ impl SpeculativeReplica {
             let mut served = before.undo(&mut self.dataset, batch);
             served.retain(|request| request.origin != origin);
             self.requeue_served(served);
+            // `XREADGROUP` can change its consumer, and then wait.
+            self.waiters.cancel(origin);
             self.respond(origin, Err(RequestFailure::Fenced), out);
         }
         can_join
