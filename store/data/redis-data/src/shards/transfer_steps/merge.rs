@@ -29,11 +29,17 @@ impl Dataset {
         self.merge_record().filter(|record| !record.has_ended)
     }
 
+    /// Whether readers of some keys wait for a merge.
+    #[must_use]
+    pub fn has_merge_locks(&self) -> bool {
+        self.state().prepared_transactions().has_merge_locks()
+    }
+
     /// Whether this shard, or another one of the keyspace, may have a part of a merge.
     #[must_use]
     pub fn is_partly_merged(&self) -> bool {
         let has_written = self.running_merge().is_some_and(|merge| merge.first_write_ms.is_some());
-        has_written || self.state().prepared_transactions().has_merge_locks()
+        has_written || self.has_merge_locks()
     }
 
     /// Whether the running merge forbids a client to change this key. `None` stands for all keys of
@@ -135,7 +141,7 @@ impl Dataset {
 
         record.has_ended = true;
         applied.push(self.put_record(Record::Merge, record.encoded()));
-        if self.state().prepared_transactions().has_merge_locks() {
+        if self.has_merge_locks() {
             applied.push(self.remove_record(Record::MergeLocks));
         }
     }

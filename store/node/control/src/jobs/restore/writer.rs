@@ -1,8 +1,8 @@
 //! Sends a difference to the shards of a keyspace.
 //!
-//! A small difference stays in memory until it is complete. Then all shards lock its keys, and only
-//! then does each write and release them. So no reader sees an old value after a new one. A large
-//! difference is written while it is found.
+//! A small difference stays in memory until it is complete. Then all shards lock its keys, then
+//! all write them, and then all release them. So no reader sees both an old value and a new one. A
+//! large difference is written while it is found.
 //!
 //! **Invariant:** each shard has at most one open request, so its writes arrive in order.
 
@@ -52,8 +52,6 @@ enum Stage {
     Streaming,
     /// The shards are asked to lock its keys.
     Locking,
-    /// All its keys are locked, so each shard can end by itself.
-    Locked,
     /// It is complete, and the shards end once all have their keys.
     Draining,
 }
@@ -232,14 +230,13 @@ impl Writer {
     /// Sends all requests that are due.
     pub fn send(&mut self, context: &mut Context<'_>) {
         if self.stage == Stage::Locking && self.is_idle() {
-            self.stage = Stage::Locked;
+            self.stage = Stage::Draining;
         }
-        // A transaction can have locks in one shard, and wait for those of the merge in another
-        // one. So a shard with locks does not wait for the others.
+        // A write can wait for a transaction that has read old values. So no shard shows new ones
+        // before all have written.
         let may_end = match self.stage {
             Stage::Collecting | Stage::Locking => return,
             Stage::Streaming => false,
-            Stage::Locked => true,
             Stage::Draining => self.shards.values().all(|shard| shard.writes.is_empty()),
         };
 

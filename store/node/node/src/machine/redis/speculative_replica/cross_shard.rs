@@ -58,10 +58,11 @@ impl SpeculativeReplica {
         }
     }
 
-    /// Returns the request if it can be executed now. Otherwise it waits, or gets a vote that it
-    /// cannot.
+    /// Returns the request if it can be executed now. Otherwise it waits, gets a vote that it
+    /// cannot, or is refused.
     pub(super) fn pass_locks(
         &mut self,
+        now: Time,
         request: RedisRequest,
         batch: &mut Batch,
         out: &mut Vec<MachineEffect>,
@@ -76,11 +77,20 @@ impl SpeculativeReplica {
         else {
             return Some(request);
         };
+        let is_own_step = own_step.is_some();
+        let may_have_locks = is_own_step
+            || matches!(request.body, ShardRequest::Prepare { .. } | ShardRequest::Lock { .. });
 
         if let ShardRequest::Prepare { waits: false, id, .. } = request.body {
             let orphans = self.participant.take_orphans(id, self.dataset.prepared_transactions());
             self.act(orphans.into_iter().map(|id| query(id, request.deadline)).collect(), out);
             batch.responses.push((request, ShardResponse::Vote(Vote::Locked)));
+        } else if may_have_locks && self.dataset.has_merge_locks() {
+            // It may have read old values in another shard, where the merge waits for it.
+            if is_own_step {
+                self.abort_own_step(now, &request, out);
+            }
+            self.respond(request.origin, Err(RequestFailure::Fenced), out);
         } else {
             self.wait_for_locks(request, keys, out);
         }

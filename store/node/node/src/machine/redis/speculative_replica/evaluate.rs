@@ -214,7 +214,7 @@ impl SpeculativeReplica {
                 self.respond(request.origin, Err(RequestFailure::NotApplied), out);
             } else if let Some(request) = self.pass_fence(now, request, out)
                 && let Some(request) = self.pass_range(now, request, out)
-                && let Some(request) = self.pass_locks(request, &mut batch, out)
+                && let Some(request) = self.pass_locks(now, request, &mut batch, out)
                 && !self.execute_unless_held(now, term, request, &mut batch, out)
             {
                 break;
@@ -814,6 +814,18 @@ mod tests {
             command(&[b"XREADGROUP", b"GROUP", b"g", b"c", b"BLOCK", b"0", b"STREAMS", b"s", b">"]);
         assert!(leader.is_fenced(ShardRequest::Commands(vec![read])));
         assert!(leader.replica.waiters.is_empty());
+    }
+
+    #[test]
+    fn a_transaction_does_not_wait_for_the_locks_of_an_undo() {
+        let mut leader = Leader::new();
+        leader.request(Time(1), 1, &[b"SET", b"a", b"1"]);
+        leader.begin_undo(vec!["a".into()]);
+
+        let id = TransactionId { coordinator: 1, term: Term(1), number: 1 };
+        let step = Box::new(Step { watched: Vec::new(), commands: vec![command(&[b"GET", b"a"])] });
+        assert!(leader.is_fenced(ShardRequest::Prepare { id, waits: true, step, lock: None }));
+        assert_eq!(leader.request(Time(1), 2, &[b"GET", b"a"]), []);
     }
 
     #[test]
