@@ -28,7 +28,7 @@ pub struct MergeRecord {
     pub completed: u64,
     /// The key whose value needs further writes.
     pub unfinished: Option<Unfinished>,
-    /// The time of the first write, in milliseconds since 1970.
+    /// The time of the first lock or write, in milliseconds since 1970.
     pub first_write_ms: Option<i64>,
     pub changes: KeyChanges,
     /// The first key that has failed its check after it was written.

@@ -38,8 +38,7 @@ impl Dataset {
     /// Whether this shard, or another one of the keyspace, may have a part of a merge.
     #[must_use]
     pub fn is_partly_merged(&self) -> bool {
-        let has_written = self.running_merge().is_some_and(|merge| merge.first_write_ms.is_some());
-        has_written || self.has_merge_locks()
+        self.running_merge().is_some_and(|merge| merge.first_write_ms.is_some())
     }
 
     /// Whether the running merge forbids a client to change this key. `None` stands for all keys of
@@ -73,10 +72,11 @@ impl Dataset {
     }
 
     /// Executes [`TransferRequest::Merge`](crate::transfer::TransferRequest::Merge) on a leader, and
-    /// adds the effects that it has applied to `applied`.
+    /// adds the effects that it has applied to `applied`. `moment` is the time that their entry has
+    /// in a backup.
     pub fn merge(
         &mut self,
-        now: UnixMs,
+        moment: UnixMs,
         request: &MergeRequest,
         applied: &mut Vec<Effect>,
     ) -> TransferResponse {
@@ -112,6 +112,9 @@ impl Dataset {
             MergeStep::Begin { .. } => {}
             MergeStep::Lock(keys) => {
                 bug!(UNDO_LOCKS_NOTHING, return TransferResponse::Merged(record.into()));
+                // Other shards may write from now on, so a restore counts this as a write.
+                record.first_write_ms.get_or_insert(moment.0);
+                applied.push(self.put_record(Record::Merge, record.encoded()));
                 applied.push(self.put_record(Record::MergeLocks, keys.encoded()));
             }
             MergeStep::Write { number, pieces } => {
@@ -121,7 +124,7 @@ impl Dataset {
                     return TransferResponse::Lost;
                 } else if !is_repeated {
                     record.number = record.number.max(*number);
-                    return self.write_pieces(now, record, pieces, applied);
+                    return self.write_pieces(moment, record, pieces, applied);
                 }
             }
             MergeStep::End => self.end_merge(applied),
@@ -170,7 +173,7 @@ impl Dataset {
 
     fn write_pieces(
         &mut self,
-        now: UnixMs,
+        moment: UnixMs,
         mut record: MergeRecord,
         pieces: &[Piece],
         applied: &mut Vec<Effect>,
@@ -181,7 +184,7 @@ impl Dataset {
             return TransferResponse::NotYet;
         }
 
-        record.first_write_ms.get_or_insert(now.0.saturating_add(self.ahead_ms()));
+        record.first_write_ms.get_or_insert(moment.0);
         self.budget().begin();
         let written = self.atomically(|dataset| dataset.apply_pieces(record, pieces));
         self.end_request();

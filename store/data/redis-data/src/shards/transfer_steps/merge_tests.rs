@@ -157,6 +157,7 @@ fn locked_keys_wait_until_the_end() {
     let waiting = ["GET a", "GET a2", "DBSIZE", "GET a3"].map(|line| shard.is_blocked(line));
     assert_eq!(waiting, [true, true, true, false]);
     assert!(shard.dataset.is_partly_merged());
+    assert_eq!(shard.record().first_write_ms, Some(NOW.0), "the last whole moment");
 
     shard.step(MergeStep::End);
     assert!(!shard.dataset.has_locks() && !shard.dataset.is_partly_merged());

@@ -498,8 +498,14 @@ impl SpeculativeReplica {
                 return false;
             }
             ShardRequest::Transfer(step) => {
-                let response =
-                    self.fence.execute_transfer(step, &mut self.dataset, &mut self.rng, batch);
+                let moment = self.clock.common(now).unwrap_or(batch.at);
+                let response = self.fence.execute_transfer(
+                    moment,
+                    step,
+                    &mut self.dataset,
+                    &mut self.rng,
+                    batch,
+                );
                 if matches!(response, TransferResponse::Merged(_)) {
                     self.after_merge_step(batch.at);
                 }

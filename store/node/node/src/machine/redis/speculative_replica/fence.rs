@@ -8,7 +8,7 @@ use crate::coverage_points;
 use crate::declaration::{Admission, Keyspace};
 use crate::machine::redis::entry::EntryKind;
 use quorate_redis_data::transfer::{TransferRequest, TransferResponse};
-use quorate_redis_data::{Dataset, ShardRequest};
+use quorate_redis_data::{Dataset, ShardRequest, UnixMs};
 use quorate_types::{RequestFailure, Rng, bug};
 
 pub(super) struct Fence {
@@ -74,9 +74,10 @@ impl Fence {
         })
     }
 
-    /// Executes the request of a job.
+    /// Executes the request of a job. `moment` is the time that the batch has in a backup.
     pub fn execute_transfer(
         &mut self,
+        moment: UnixMs,
         request: &TransferRequest,
         dataset: &mut Dataset,
         rng: &mut Rng,
@@ -99,7 +100,7 @@ impl Fence {
             TransferRequest::Merge(request) => {
                 // The job deletes its data once all shards have responded.
                 batch.kind = EntryKind::Synced;
-                dataset.merge(batch.at, request, &mut batch.effects)
+                dataset.merge(moment, request, &mut batch.effects)
             }
             TransferRequest::Match(checks) => dataset.match_checks(checks),
             TransferRequest::Read(read) => dataset.export(batch.at, rng.next_u64(), read),
