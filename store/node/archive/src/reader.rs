@@ -297,8 +297,9 @@ fn check_merged(records: &[MergeRecord], at_ms: i64) -> Result<(), ReadError> {
     const SKEW_MAX_MS: i64 = 10_000;
 
     bug!(HALF_A_JOB_RESTORED, return Ok(()));
+    let is_running = |job| records.iter().any(|record| record.job == job && !record.has_ended);
     match MergeRecord::partial_since(records) {
-        Some((job, before_ms)) if at_ms - before_ms < SKEW_MAX_MS => {
+        Some((job, before_ms)) if is_running(job) || at_ms - before_ms < SKEW_MAX_MS => {
             Err(ReadError::Unfinished { job: Some(job), before_ms })
         }
         _ => Ok(()),
