@@ -10,7 +10,7 @@ use crate::world::devices::wall_clocks::true_unix_ms;
 use crate::world::environment::Environment;
 use crate::world::environment::timing_seed::Topic;
 use crate::world::operations::restores::{
-    Backups, Log, check_moment, clock_error_ms, entry_error_ms, policy,
+    Backups, Log, check_moment, clock_error_ms, entry_error_ms, partial_undo, policy,
 };
 use quorate_archive::{
     CatalogAt, Fallback, Found, Manifest, ReadError, Reader, Restored, Restorer, unfinished_job,
@@ -159,7 +159,14 @@ fn moment_in_job(manifest: &Manifest, env: &Environment, rng: &mut Rng) -> Optio
         let is_step = matches!(command, Command::Merge { .. } | Command::Members(_));
         default.moment_for(unix_ms.filter(|_| is_step)? + 1)
     });
-    let moments: Vec<i64> = steps.take(RECENT_STEPS).collect();
+    let mut moments: Vec<i64> = steps.take(RECENT_STEPS).collect();
+
+    // The steps of an undo of Redis data are in other logs.
+    let metadata = env.checks.members();
+    if let Some(began_ms) = metadata.jobs.values().rev().find_map(|job| job.progress.unchanged_ms) {
+        let later = [1, 4, 16, 64].into_iter();
+        moments.extend(later.filter_map(|after_ms| default.moment_for(began_ms + after_ms)));
+    }
     (!moments.is_empty()).then(|| moments[rng.below(moments.len() as u64) as usize])
 }
 
@@ -236,5 +243,10 @@ fn check_keyspace(
     if clock_error_ms(env).is_none() {
         return Ok(());
     }
-    check_moment(at_ms, entry_error_ms(keyspace, env), content, &Log::of_keyspace(keyspace, env))
+
+    let logs = Log::of_keyspace(keyspace, env);
+    if let Some(job) = partial_undo(&content, &logs) {
+        return Err(format!("has a part of job {job}"));
+    }
+    check_moment(at_ms, entry_error_ms(keyspace, env), content, &logs)
 }

@@ -267,6 +267,8 @@ pub struct Log<'a> {
     decided: BTreeMap<TransactionId, (LogIndex, Vec<usize>)>,
     /// The last entry after which each transaction was still prepared.
     prepared_until: BTreeMap<TransactionId, LogIndex>,
+    /// By the job of an undo: its first write here, and the last entry before its end.
+    undos: BTreeMap<u64, (LogIndex, LogIndex)>,
 }
 
 impl Log<'_> {
@@ -298,6 +300,7 @@ impl Log<'_> {
             splits: Vec::new(),
             decided: BTreeMap::new(),
             prepared_until: BTreeMap::new(),
+            undos: BTreeMap::new(),
         };
         let mut last = EntrySequence::default();
         for (_, entry) in entries {
@@ -315,6 +318,11 @@ impl Log<'_> {
             log.prepared_until.extend(dataset.prepared_transactions().map(|id| (id, entry.index)));
             for (id, shards) in dataset.decisions() {
                 log.decided.entry(id).or_insert_with(|| (entry.index, shards.to_vec()));
+            }
+            if let Some(merge) = dataset.running_merge()
+                && (merge.number > 0 || log.undos.contains_key(&merge.job))
+            {
+                log.undos.entry(merge.job).or_insert((entry.index, entry.index)).1 = entry.index;
             }
         }
         log
@@ -346,6 +354,22 @@ fn check_deadlines(
         }
     }
     Ok(())
+}
+
+/// An undo of Redis data that has written to one of these shards, but not ended in all its shards.
+pub fn partial_undo(
+    shards: &[(usize, LogIndex, Restored)],
+    logs: &BTreeMap<usize, Log<'_>>,
+) -> Option<u64> {
+    let mut written = BTreeSet::new();
+    let mut unended = BTreeSet::new();
+    for (shard, upto, _) in shards {
+        for (job, (first, last)) in &logs[shard].undos {
+            written.extend((first <= upto).then_some(*job));
+            unended.extend((upto <= last).then_some(*job));
+        }
+    }
+    written.intersection(&unended).next().copied()
 }
 
 /// `shards` has the last one first.
