@@ -24,6 +24,8 @@ const GRACE: Duration = Duration::from_millis(500);
 const HELD_PAUSE: Duration = Duration::from_millis(100);
 /// How often a write to a restored store checks whether the time is known.
 const CLOCK_PAUSE: Duration = Duration::from_millis(20);
+/// How long it waits for most clocks to agree.
+const AGREEMENT_MAX: Duration = Duration::from_secs(1);
 
 /// A whole keyspace on a running node. What concerns only one of its shards, such as the leader, is
 /// in a [`ShardHandle`]. A keyspace with etcd keys always has exactly one shard.
@@ -325,12 +327,16 @@ impl Keyspace {
     }
 
     /// The time of most members, in milliseconds since 1970. A node that has just started waits for
-    /// their clocks.
+    /// the list of members and for their clocks. It never relies on its own clock alone.
     async fn common_time(&self, deadline: Time) -> Result<i64, RequestFailure> {
-        while self.node.clock.now() < deadline {
-            let now = self.node.clock.now();
-            let own = self.node.clock.unix();
-            if let Some(unix) = self.node.shared.monitor.with(|state| state.common_time(now, own)) {
+        let clock = &self.node.clock;
+        let monitor = &self.node.shared.monitor;
+        let patient_until = clock.now() + AGREEMENT_MAX.min(clock.until(deadline) / 2);
+
+        while clock.now() < deadline {
+            let may_decide = clock.now() >= patient_until
+                || monitor.with(|state| state.clocks().is_agreed(clock.now(), clock.unix()));
+            if may_decide && let Some(unix) = monitor.wall_time(clock).common {
                 return Ok(unix.0);
             }
             tokio::time::sleep(CLOCK_PAUSE).await;
