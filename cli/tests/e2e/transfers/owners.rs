@@ -197,16 +197,22 @@ fn forged_orders_and_pages_are_refused() {
     let key = || "key".into();
     let stream = |change| Change::Stream { key: key(), change };
     let add = |id| stream(StreamChange::Add { id, pairs: vec![key(), key()] });
+    let empty = vec!["".into(); 1 << 19];
     for (database, change) in [
         (0, Change::Overwrite { key: key(), offset: 1 << 40, bytes: key() }),
         (0, Change::Move { key: key(), to_database: 999 }),
         (0, Change::Flush),
         (0, add(StreamId::MIN)),
+        (0, stream(StreamChange::Add { id: StreamId { ms: 1, number: 0 }, pairs: empty })),
         (1, string("unselected".to_owned(), 1)),
         (16, string("function".to_owned(), 1)),
         (17, string("script".to_owned(), 1)),
     ] {
-        assert!(attacker.send(database, change.clone()).contains("invalid"), "{change:?}");
+        assert!(
+            attacker.send(database, change.clone()).contains("invalid"),
+            "{:.200}",
+            format!("{change:?}")
+        );
     }
     let counts = Counts { keys: vec![u64::MAX; 16], expiring: Vec::new() };
     assert!(attacker.feed(Feed::Seal(counts)).contains("invalid"));

@@ -18,6 +18,9 @@ const JOBS_PER_HOUR_MAX: usize = 20;
 const TEXT_LEN_MAX_BYTES: usize = 500;
 /// The job compares each key with each prefix.
 const PREFIXES_MAX: usize = 64;
+/// A page of Redis data, where each effect and each element counts, however short it is. The
+/// controller decodes it.
+const VALUES_LEN_MAX_BYTES: usize = 3 << 20;
 /// The work for a page of etcd keys grows with the square of this.
 const PAIRS_MAX: usize = 8_192;
 /// No sum of such numbers overflows.
@@ -82,7 +85,11 @@ pub fn check_owner_feed(
     feed: Feed,
 ) -> Result<Feed, Stop> {
     let is_valid = match &feed {
-        Feed::Values(values) => is_selected(merge, values) && values.is_safe(),
+        Feed::Values(values) => {
+            values.len_bytes() <= VALUES_LEN_MAX_BYTES
+                && is_selected(merge, values)
+                && values.is_safe()
+        }
         Feed::Pairs(Copied { leases, pairs, deleted, revoked, .. }) => {
             pairs.len() <= PAIRS_MAX
                 && leases.len() <= pairs.len()

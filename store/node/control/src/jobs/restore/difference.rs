@@ -22,8 +22,9 @@ use std::collections::BTreeMap;
 
 /// How many shards are scanned at once.
 const SCANS_MAX: usize = 8;
-/// How many pages with effects one step reads.
+/// How many pages with effects one step reads, and the size after which it reads no more.
 const PAGES_PER_STEP: usize = 8;
+const STEP_LEN_BYTES: usize = 2 << 20;
 
 type Key = (u16, Bytes);
 
@@ -125,11 +126,12 @@ impl Difference {
             );
         }
 
+        let mut read_bytes = 0;
         for _ in 0..PAGES_PER_STEP {
-            if self.open_calls > 0 {
+            if self.open_calls > 0 || read_bytes >= STEP_LEN_BYTES {
                 break;
             } else if self.group.is_some() {
-                self.read_effects(staged)?;
+                read_bytes += self.read_effects(staged)?;
             } else if let Some((last, checks)) = staged.checks_from(self.position)? {
                 self.compare_group(context, last, checks);
             } else {
@@ -211,8 +213,8 @@ impl Difference {
         }
     }
 
-    /// Reads the next page of the group, or ends the group.
-    fn read_effects(&mut self, staged: &Staged) -> Result<(), Stop> {
+    /// Reads the next page of the group, or ends the group. Returns the size of that page.
+    fn read_effects(&mut self, staged: &Staged) -> Result<usize, Stop> {
         let group = self.group.as_mut().expect("the caller has checked it");
         let is_needed = !group.keys.is_empty() || group.current.is_some();
         let page = if is_needed && self.position <= group.last {
@@ -223,10 +225,12 @@ impl Difference {
 
         if let Some((position, effects)) = page {
             self.position = position + 1;
-            for effect in effects {
+            let page = Values { effects, ..Values::default() };
+            let len_bytes = page.len_bytes();
+            for effect in page.effects {
                 group.add_effect(effect, &mut self.found);
             }
-            return Ok(());
+            return Ok(len_bytes);
         }
 
         group.end_key(&mut self.found);
@@ -235,7 +239,7 @@ impl Difference {
         }
         self.position = group.last + 1;
         self.group = None;
-        Ok(())
+        Ok(0)
     }
 }
 
