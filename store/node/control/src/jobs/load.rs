@@ -339,8 +339,9 @@ impl LoadRunner {
         let load = load_of(context);
         let (id, merge) = load.into.clone().expect("only a merge is staged");
         let staged = Staged::new(view, load.token, expected(context).keys);
-        let restore =
-            Box::new(Restore::new(context.cluster.serving(id)?, merge, staged, self.limits));
+        let into = context.cluster.serving(id)?;
+        let quota_bytes = wanted.quota_bytes.map(|quota| quota.0);
+        let restore = Box::new(Restore::new(into, merge, staged, self.limits, quota_bytes));
 
         if context.job.phase == Phase::Finishing {
             return Ok(Step::Restore(restore));

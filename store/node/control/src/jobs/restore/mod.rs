@@ -79,6 +79,10 @@ pub(super) struct Restore {
     merge: Merge,
     staged: Staged,
     limits: RestoreLimits,
+    /// The quota when the job began.
+    quota_bytes: Option<u64>,
+    /// The keys that are written, if there is a quota. The preview skips those that are equal then.
+    written: Option<Rehearsal>,
     step: Step,
 }
 
@@ -119,8 +123,15 @@ impl Previewing {
 }
 
 impl Restore {
-    pub fn new(into: Keyspace, merge: Merge, staged: Staged, limits: RestoreLimits) -> Restore {
-        Restore { into, merge, staged, limits, step: Step::Begin }
+    pub fn new(
+        into: Keyspace,
+        merge: Merge,
+        staged: Staged,
+        limits: RestoreLimits,
+        quota_bytes: Option<u64>,
+    ) -> Restore {
+        let written = quota_bytes.is_some().then(|| Rehearsal::new(quota_bytes));
+        Restore { into, merge, staged, limits, quota_bytes, written, step: Step::Begin }
     }
 
     /// Compares all keys, and writes nothing. Then it sets the preview of the job, and returns by
@@ -139,7 +150,7 @@ impl Restore {
                 difference,
                 preview,
                 size,
-                rehearsal: Rehearsal::new(),
+                rehearsal: Rehearsal::new(self.quota_bytes),
             }));
         }
         let Step::Preview(previewing) = &mut self.step else { unreachable!("it is not approved") };
@@ -251,6 +262,9 @@ impl Restore {
                 let is_complete =
                     writer.has_capacity() && difference.advance(context, &self.staged)?;
                 for found in difference.take_found() {
+                    if let (Some(written), Found::Piece(piece)) = (&mut self.written, &found) {
+                        written.add(piece.clone())?;
+                    }
                     writer.add(found);
                 }
                 if is_complete {

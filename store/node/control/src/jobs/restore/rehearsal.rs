@@ -9,28 +9,45 @@ use quorate_node::declaration::DATABASES_MAX;
 use quorate_redis_data::transfer::{Piece, TransferResponse, Values};
 use quorate_redis_data::{Change, Dataset, Effect, UnixMs};
 use quorate_types::Bytes;
-use quorate_types::codec::Codec;
 
-/// Of a larger value, only this many encoded bytes are loaded. Its shard compares it.
-const LOADED_MAX_BYTES: u64 = 2 << 20;
-/// A dataset remembers changed names until it writes its rows, which this one never does.
+/// A larger value is loaded in parts of this size. Its shard compares it.
+const PART_LEN_BYTES: u64 = 2 << 20;
+/// A dataset remembers changed names until it writes its rows, which this one never does. So it is
+/// replaced after this many keys, or after names of this size.
 const KEYS_PER_DATASET: u64 = 4_096;
+const NAMES_PER_DATASET_BYTES: usize = 1 << 20;
+/// An effect that needs an earlier part, as for a consumer group, counts with its size times this.
+const UNAPPLIED_FACTOR: u64 = 8;
+/// The job has checked the size that the command claims. So only forged keys need more than this
+/// multiple of the quota, and these further bytes.
+const QUOTA_FACTOR: u64 = 3;
+const QUOTA_SLACK_BYTES: u64 = 1 << 20;
 
 pub(super) struct Rehearsal {
-    /// It has at most the current key.
+    /// It has at most the last part of the current key.
     dataset: Dataset,
-    /// The encoded effects of that key: all so far, and those that were loaded.
-    len_bytes: u64,
-    loaded_bytes: u64,
-    /// The number of all complete keys, and their memory.
+    /// The keys that it has had, and the size of their names.
     keys: u64,
+    names_bytes: usize,
+    /// The size of the effects of that part, and whether the key has an earlier one.
+    part_bytes: u64,
+    is_later_part: bool,
+    /// The memory of all complete parts.
     memory_bytes: u64,
+    quota_bytes: Option<u64>,
 }
 
 impl Rehearsal {
-    pub fn new() -> Rehearsal {
-        let dataset = Dataset::new(DATABASES_MAX);
-        Rehearsal { dataset, len_bytes: 0, loaded_bytes: 0, keys: 0, memory_bytes: 0 }
+    pub fn new(quota_bytes: Option<u64>) -> Rehearsal {
+        Rehearsal {
+            dataset: Dataset::new(DATABASES_MAX),
+            keys: 0,
+            names_bytes: 0,
+            part_bytes: 0,
+            is_later_part: false,
+            memory_bytes: 0,
+            quota_bytes,
+        }
     }
 
     pub fn memory_bytes(&self) -> u64 {
@@ -38,47 +55,80 @@ impl Rehearsal {
     }
 
     /// # Errors
-    /// [`Stop::Fail`] if the effects of a key do not lead to its check.
+    /// [`Stop::Fail`] if the effects of a key do not lead to its check, or if the keys are far above
+    /// the quota.
     pub fn add(&mut self, piece: Piece) -> Result<(), Stop> {
-        let check = match piece {
-            Piece::Effect(effect) => return self.add_effect(effect),
-            Piece::Check { check, .. } => check,
-        };
-
-        let [len_bytes, loaded_bytes] =
-            [&mut self.len_bytes, &mut self.loaded_bytes].map(std::mem::take);
-        if len_bytes == loaded_bytes && !self.dataset.passes(&check) {
-            return Err(incomplete());
+        match piece {
+            Piece::Effect(effect) => self.add_effect(effect)?,
+            Piece::Check { check, .. } => {
+                if !std::mem::take(&mut self.is_later_part) && !self.dataset.passes(&check) {
+                    return Err(incomplete());
+                }
+                self.end_part(check.database, check.key);
+            }
         }
-        let loaded = self.dataset.get(check.database, &check.key);
-        let memory_bytes = u128::from(loaded.map_or(0, |held| held.memory_bytes()));
-        self.memory_bytes +=
-            (memory_bytes * u128::from(len_bytes) / u128::from(loaded_bytes.max(1))) as u64;
 
-        self.delete(check.database, check.key);
-        Ok(())
+        let counted_bytes = self.memory_bytes.saturating_sub(QUOTA_SLACK_BYTES) / QUOTA_FACTOR;
+        match self.quota_bytes {
+            Some(quota_bytes) if counted_bytes > quota_bytes => Err(Stop::Fail(format!(
+                "the keys need far more memory than the quota of {quota_bytes} bytes"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     fn add_effect(&mut self, effect: Effect) -> Result<(), Stop> {
-        self.len_bytes += effect.encoded().len() as u64;
-        if self.loaded_bytes >= LOADED_MAX_BYTES {
-            return Ok(());
+        if self.part_bytes >= PART_LEN_BYTES {
+            self.end_part(effect.database, effect.change.key().cloned().unwrap_or_default());
+            self.is_later_part = true;
         }
 
-        self.loaded_bytes = self.len_bytes;
-        self.dataset.begin_entry();
         let values = Values { effects: vec![effect], is_absolute: true, ..Values::default() };
-        match self.dataset.load_values(UnixMs(0), &values, &mut Vec::new()) {
-            TransferResponse::Loaded => Ok(()),
-            _ => Err(incomplete()),
+        let len_bytes = values.len_bytes() as u64;
+        self.part_bytes += len_bytes;
+
+        let mut applied = Vec::new();
+        self.dataset.begin_entry();
+        if self.dataset.load_values(UnixMs(0), &values, &mut applied) != TransferResponse::Loaded {
+            return Err(incomplete());
         }
+        if self.is_later_part && applied.is_empty() {
+            self.memory_bytes += len_bytes * UNAPPLIED_FACTOR;
+        }
+        Ok(())
     }
 
-    fn delete(&mut self, database: u16, key: Bytes) {
-        self.dataset.apply(&Effect { database, change: Change::Delete { key } });
+    /// Measures the loaded part, and deletes it.
+    fn end_part(&mut self, database: u16, key: Bytes) {
+        self.memory_bytes += self.dataset.get(database, &key).map_or(0, |held| held.memory_bytes());
+        self.part_bytes = 0;
+
         self.keys += 1;
-        if self.keys.is_multiple_of(KEYS_PER_DATASET) {
+        self.names_bytes += key.len();
+        self.dataset.apply(&Effect { database, change: Change::Delete { key } });
+        if self.keys >= KEYS_PER_DATASET || self.names_bytes >= NAMES_PER_DATASET_BYTES {
             self.dataset = Dataset::new(DATABASES_MAX);
+            self.keys = 0;
+            self.names_bytes = 0;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Bytes, Change, Effect, Piece, Rehearsal};
+
+    #[test]
+    fn the_start_of_a_value_does_not_hide_the_size_of_its_rest() {
+        let key = Bytes::from(vec![b'k'; 1 << 10]);
+        let mut rehearsal = Rehearsal::new(Some(1 << 10));
+        let mut add = |change| rehearsal.add(Piece::Effect(Effect { database: 0, change })).is_ok();
+        assert!((0..2_002).all(|_| add(Change::Delete { key: key.clone() })));
+
+        let members = |byte| vec![Bytes::from(vec![byte; 64 << 10])];
+        assert!(
+            !(0..100)
+                .all(|byte| add(Change::AddMembers { key: key.clone(), members: members(byte) }))
+        );
     }
 }
