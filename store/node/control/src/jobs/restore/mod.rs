@@ -130,8 +130,7 @@ impl Restore {
         limits: RestoreLimits,
         quota_bytes: Option<u64>,
     ) -> Restore {
-        let written = quota_bytes.is_some().then(|| Rehearsal::new(quota_bytes));
-        Restore { into, merge, staged, limits, quota_bytes, written, step: Step::Begin }
+        Restore { into, merge, staged, limits, quota_bytes, written: None, step: Step::Begin }
     }
 
     /// Compares all keys, and writes nothing. Then it sets the preview of the job, and returns by
@@ -150,7 +149,7 @@ impl Restore {
                 difference,
                 preview,
                 size,
-                rehearsal: Rehearsal::new(self.quota_bytes),
+                rehearsal: Rehearsal::new(self.quota_bytes, context.attempt.runner),
             }));
         }
         let Step::Preview(previewing) = &mut self.step else { unreachable!("it is not approved") };
@@ -255,6 +254,9 @@ impl Restore {
                 // Clients may have consumed the missing keys that an earlier runner has created.
                 let completed = writer.completed(self.merge.mode == MergeMode::Missing);
                 let difference = Difference::new(&self.into, self.merge.clone(), completed);
+                if self.quota_bytes.is_some() {
+                    self.written = Some(Rehearsal::new(self.quota_bytes, context.attempt.runner));
+                }
                 Step::Compare(writer, Box::new(difference))
             }
 

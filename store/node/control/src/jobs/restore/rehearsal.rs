@@ -7,7 +7,7 @@ use super::staged::incomplete;
 use crate::jobs::stop::Stop;
 use quorate_node::declaration::DATABASES_MAX;
 use quorate_redis_data::transfer::{Piece, TransferResponse, Values};
-use quorate_redis_data::{Change, Dataset, Effect, UnixMs};
+use quorate_redis_data::{Change, Dataset, Effect, HashSeed, UnixMs};
 use quorate_types::Bytes;
 
 /// A larger value is loaded in parts of this size. Its shard compares it.
@@ -26,6 +26,7 @@ const QUOTA_SLACK_BYTES: u64 = 1 << 20;
 pub(super) struct Rehearsal {
     /// It has at most the last part of the current key.
     dataset: Dataset,
+    seed: HashSeed,
     /// The keys that it has had, and the size of their names.
     keys: u64,
     names_bytes: usize,
@@ -38,9 +39,12 @@ pub(super) struct Rehearsal {
 }
 
 impl Rehearsal {
-    pub fn new(quota_bytes: Option<u64>) -> Rehearsal {
+    /// No client may know `seed`, or it could choose names with the same hash.
+    pub fn new(quota_bytes: Option<u64>, seed: u64) -> Rehearsal {
+        let seed = HashSeed(seed);
         Rehearsal {
-            dataset: Dataset::new(DATABASES_MAX),
+            dataset: Dataset::with_seed(DATABASES_MAX, seed),
+            seed,
             keys: 0,
             names_bytes: 0,
             part_bytes: 0,
@@ -107,7 +111,7 @@ impl Rehearsal {
         self.names_bytes += key.len();
         self.dataset.apply(&Effect { database, change: Change::Delete { key } });
         if self.keys >= KEYS_PER_DATASET || self.names_bytes >= NAMES_PER_DATASET_BYTES {
-            self.dataset = Dataset::new(DATABASES_MAX);
+            self.dataset = Dataset::with_seed(DATABASES_MAX, self.seed);
             self.keys = 0;
             self.names_bytes = 0;
         }
@@ -121,7 +125,7 @@ mod tests {
     #[test]
     fn the_start_of_a_value_does_not_hide_the_size_of_its_rest() {
         let key = Bytes::from(vec![b'k'; 1 << 10]);
-        let mut rehearsal = Rehearsal::new(Some(1 << 10));
+        let mut rehearsal = Rehearsal::new(Some(1 << 10), 0);
         let mut add = |change| rehearsal.add(Piece::Effect(Effect { database: 0, change })).is_ok();
         assert!((0..2_002).all(|_| add(Change::Delete { key: key.clone() })));
 
