@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 
 /// The keys with this prefix are in the backups of undos. No history has them.
 pub const RESTORED: &str = "restored/";
+/// The key of a backup with Redis data that no client writes.
+pub const UNWRITTEN: &str = "restored/unwritten";
 /// An undo excludes this prefix. It is between the keys of each backup, so they are in two pages.
 pub const EXCLUDED: &str = "restored/excluded/";
 /// The keys of clients that an undo selects, too. All of them have leases.
@@ -91,7 +93,9 @@ fn command(line: &str) -> Command {
 pub fn redis_backup() -> Dataset {
     let mut dataset = Dataset::new(DATABASES_MAX);
     let strings = (0..4).map(|number| format!("SET {RESTORED}{number} old"));
-    for line in strings.chain([format!("RPUSH {RESTORED}list a b")]) {
+    for line in
+        strings.chain([format!("RPUSH {RESTORED}list a b"), format!("RPUSH {UNWRITTEN} a b")])
+    {
         dataset.evaluate(UnixMs(0), 0, &command(&line));
     }
     dataset

@@ -5,7 +5,7 @@
 //! the job compares.
 
 use crate::oracle::Published;
-use crate::oracle::undos::redis_backup;
+use crate::oracle::undos::{RESTORED, UNWRITTEN, redis_backup};
 use crate::scenario::FaultKind;
 use crate::violation::Invariant;
 use crate::world::World;
@@ -67,7 +67,7 @@ impl World {
             self.env.keyspaces.on_published(&copy);
             let mut expected = self.source_contents(&source);
             if let Some(expected) = expected.as_mut().filter(|_| self.undos.has_loaded(copy.id)) {
-                expected.extend(contents(&redis_backup()));
+                self.expect_import(&copy, expected);
             }
             for shard in copy.shards() {
                 let replicas = self.shard_contents(shard);
@@ -79,6 +79,17 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Turns the data of its source into the result of the import that has made `copy`.
+    fn expect_import(&mut self, copy: &Keyspace, expected: &mut Contents) {
+        // A client writes the other imported keys meanwhile, and either write can be the last one.
+        let is_raced = |key: &Bytes| key.starts_with(RESTORED.as_bytes()) && key != UNWRITTEN;
+        let found = self.source_contents(copy).expect("it has a leader");
+
+        expected.extend(contents(&redis_backup()));
+        expected.retain(|(_, key), _| !is_raced(key));
+        expected.extend(found.into_iter().filter(|((_, key), _)| is_raced(key)));
     }
 
     fn note_counters(&mut self, shard: GroupId, loaded: Option<&Contents>) {
