@@ -81,16 +81,16 @@ type Page = UnsyncBoxBody<Bytes, Infallible>;
 /// on two machines. If one is lost, the other one continues its sagas.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate service sidecar --database postgres://shop@db/shop
+  quorate service sidecar --database-url postgres://shop@db/shop
   quorate service sidecar --endpoints 10.0.0.1:2379,10.0.0.2:2379
   quorate saga start order --endpoints 127.0.0.1:2390")]
 pub struct Args {
     /// Store everything in this database [default: in the cluster of --endpoints, which can be any
     /// etcd v3 cluster]
     #[arg(
-        long,
+        long = "database-url",
         value_name = "POSTGRES-URL",
-        env = "QUORATE_SIDECAR_DATABASE",
+        env = "QUORATE_SIDECAR_DATABASE_URL",
         hide_env_values = true
     )]
     database: Option<String>,

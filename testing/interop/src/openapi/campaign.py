@@ -175,7 +175,7 @@ def main():
     attack("one saga", url, ["Sagas", "Rate limits"], log_in("root"), fixed, ending + deleting)
     attack("services", url, [*SERVICES, "Cluster"], log_in("root"))
     stores = {"etcd": ["--endpoints", address, "--cacert", "ca.pem", "--user", f"root:{password}"]}
-    stores |= {"PostgreSQL": ["--database", options.database]} if options.database else {}
+    stores |= {"PostgreSQL": ["--database-url", options.database]} if options.database else {}
     for name, store in stores.items():
         sidecar = f"127.0.0.1:{launcher.free_port()}"
         start(f"{name}.log", "are served at", "service", "sidecar", "--listen", sidecar, "--saga-hosts", "none.invalid", *store)
