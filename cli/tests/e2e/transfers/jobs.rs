@@ -275,7 +275,7 @@ fn a_conversion_announces_no_load_and_overfills_no_shard() {
 
 #[test]
 #[ignore = "slow"]
-fn a_restore_has_the_writes_after_a_conversion_or_is_refused() {
+fn a_restore_has_the_writes_after_a_conversion_or_says_that_it_lacks_them() {
     let cluster = Cluster::start(&steady().nodes(1));
     let dir = tempfile::tempdir().unwrap();
     let mut redis = select(&cluster, 0, 0);
@@ -289,11 +289,7 @@ fn a_restore_has_the_writes_after_a_conversion_or_is_refused() {
     let at = String::from_utf8(now.stdout).unwrap().trim().to_owned();
     let restored =
         run(&arguments(&cluster, &format!("backup restore redis --at {at} --as back --json")));
-    match serde_json::from_slice::<Value>(&restored.stdout) {
-        Ok(restored) if restored["loaded"].is_number() => assert_eq!(restored["loaded"], KEYS + 1),
-        _ => assert!(
-            String::from_utf8_lossy(&restored.stderr).contains("has replaced the shards"),
-            "{restored:?}"
-        ),
-    }
+    let report: Value = serde_json::from_slice(&restored.stdout).unwrap();
+    let says_so = String::from_utf8_lossy(&restored.stderr).contains("a job replaced its shards");
+    assert_eq!(report["loaded"], if says_so { KEYS } else { KEYS + 1 }, "{restored:?}");
 }

@@ -33,7 +33,7 @@ pub(super) async fn warning(api: &Api, keyspace: &str, is_root: bool) -> String 
     };
     let mut parts: Vec<String> = users.into_iter().map(describe).collect();
     if parts.is_empty() {
-        parts.push("no connection".to_owned());
+        parts.push("no open connection of a client".to_owned());
     }
 
     let members = statuses.first().map_or(0, |status| status.members.len());

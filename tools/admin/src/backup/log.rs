@@ -50,6 +50,14 @@ struct Listed {
 }
 
 impl Listed {
+    /// Whether the backup has the moment before the change. The first snapshot can be later.
+    fn has_moment(&self, archive: &Archive<'_>) -> bool {
+        archive.manifest.keyspaces().any(|keyspace| {
+            keyspace.declaration.name == self.keyspace
+                && keyspace.moment_for(self.change.at_ms).is_some()
+        })
+    }
+
     /// The command that undoes a flush or the deletion of several etcd keys, and as little else as
     /// the flags allow.
     fn undo_command(&self) -> Option<String> {
@@ -84,7 +92,9 @@ impl Args {
         }
 
         // The command for another backup would need its flags.
-        let undo = |listed: &Listed| listed.undo_command().filter(|_| archive.is_of_cluster());
+        let undo = |listed: &Listed| {
+            listed.undo_command().filter(|_| archive.is_of_cluster() && listed.has_moment(&archive))
+        };
         if context.json {
             let all = changes.iter().map(|listed| {
                 let Listed { change, keyspace, databases } = listed;

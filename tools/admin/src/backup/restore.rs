@@ -16,7 +16,7 @@ use crate::load::pages::Files;
 use crate::load::report::{Changes, Report};
 use bytes::Bytes;
 use clap::ArgGroup;
-use quorate_archive::{Found, ReadError};
+use quorate_archive::{Fallback, Found, ReadError};
 use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
@@ -45,7 +45,8 @@ This command needs space in TMPDIR for up to three times the keyspace. A causal 
 pub(crate) struct Args {
     /// The name that the keyspace had then
     keyspace: String,
-    /// The moment, in local time unless it has an offset [default: the newest one]
+    /// The moment, in local time unless it has an offset [default, except with --in-place:
+    /// the newest one]
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse, group = "moment")]
     at: Option<Moment>,
     /// Restore etcd keys up to and including this revision
@@ -155,6 +156,9 @@ impl Args {
         json["undo_at"] = json!(job.unchanged_ms.filter(|_| has_backup).map(show));
         json["undo_revision"] = json!(job.unchanged_revision.filter(|_| has_backup));
 
+        if report.loaded == 0 && !self.in_place {
+            eprintln!("warning: no key was selected, so the new keyspace is empty");
+        }
         let keys = counted(report.loaded as usize, "key", "keys");
         let place =
             if self.in_place { "in place".to_owned() } else { format!("into {}", wanted.name) };
@@ -215,7 +219,14 @@ impl Args {
             }
             _ => {}
         }
-        Merge { mode: if self.missing { MergeMode::Missing } else { MergeMode::Undo }, selection }
+
+        // A new keyspace or a file gets the scripts, too.
+        let mode = match (self.in_place, self.missing) {
+            (false, _) => MergeMode::Import,
+            (true, false) => MergeMode::Undo,
+            (true, true) => MergeMode::Missing,
+        };
+        Merge { mode, selection }
     }
 
     /// The declaration of a new keyspace. Only under its old name does it get the database numbers.
@@ -327,6 +338,14 @@ impl Args {
             let catalog = self.new_name.as_ref().and_then(|_| archive.catalog(at_ms).ok());
             let found = archive.find(name, at_ms)?;
             archive.warn(&found);
+
+            // An undo to an earlier state would delete writes that the operator wants to keep.
+            let is_replaced = |fallback| matches!(fallback, &Fallback::Replaced { .. });
+            if self.in_place && !self.missing && found.fallbacks.iter().any(is_replaced) {
+                return Err(Failure::new(
+                    "choose a moment before that job, or a later one that `quorate backup status` shows",
+                ));
+            }
 
             let Found { keyspace, at_ms, content, .. } = found;
             let then = catalog.and_then(|catalog| {

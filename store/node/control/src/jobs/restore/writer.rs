@@ -304,7 +304,7 @@ impl Writer {
             TransferResponse::Refused(reason) => {
                 shard.paused_until = context.now + REFUSAL_PAUSE;
                 context.note(format!(
-                    "waits for room, and continues then. Delete other data, or raise the limit: {reason}"
+                    "waits for room, and continues then. Delete other data, or restart the nodes with a higher --memory-limit: {reason}"
                 ));
                 return Ok(());
             }
