@@ -6,6 +6,7 @@
 use crate::argument::{is, printed};
 use crate::call::{Rehearsal, RemoteCall};
 use crate::commands::sort::{reads_computed_keys, reads_other_slots};
+use crate::databases::database::DATABASES_DEFAULT;
 use crate::databases::slot::has_tag;
 use crate::failure::Failure;
 use crate::rights::Rights;
@@ -15,8 +16,6 @@ use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer};
 use std::sync::Arc;
 
-/// The default number of databases, as in Redis.
-pub const DATABASES_DEFAULT: u16 = 16;
 /// How much of an unknown command's name and arguments is repeated in the error.
 const REPEATED_LEN_MAX_BYTES: usize = 128;
 

@@ -71,13 +71,14 @@ pub mod value;
 pub use crate::lua::{STEPS_MAX, Supervisor, script_name};
 pub use collections::hash_seed::{HashSeed, key_digest};
 pub use collections::read_counter::elements_read;
-pub use command::{Command, DATABASES_DEFAULT, ResourceLimit};
+pub use command::{Command, ResourceLimit};
 pub use commands::hyper_log_log::{hyper_log_log_of, hyper_log_log_union};
 pub use commands::leaderboard::{
     RULES_FIELD, Spread, declares_leaderboard, needs_one_shard, rules_merge,
 };
 pub use commands::scan::scan_cursor;
 pub use databases::codec::{EncodedEffects, decode_effects, encode_effects};
+pub use databases::database::DATABASES_DEFAULT;
 pub use databases::effect::{Applied, Change, Effect, Expiry};
 pub use databases::entry::{UnixMs, Version};
 pub use databases::keys::{CURSOR_BUCKET_SHIFT, is_service_key};

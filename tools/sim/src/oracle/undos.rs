@@ -1,5 +1,6 @@
 //! **Undos:** an undo changes no lock, and nothing after its end. Then the keys are those of its
-//! backup. etcd keys are so after its first change, because their difference fits into one revision.
+//! backup. etcd keys are so after its first change, because their difference fits into one
+//! revision.
 //!
 //! Source: ADR 51 and ADR 80.
 

@@ -19,6 +19,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The number of databases that clients cannot select.
 pub(crate) const HIDDEN_DATABASES: usize = 3;
+/// The default number of databases, as in Redis.
+pub const DATABASES_DEFAULT: u16 = 16;
 /// The number of counters for missing keys.
 const ABSENT_COUNTERS: usize = 1024;
 

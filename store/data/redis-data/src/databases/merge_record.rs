@@ -5,7 +5,7 @@
 //!
 //! Source: ADR 80.
 
-use crate::command::DATABASES_DEFAULT;
+use crate::databases::database::DATABASES_DEFAULT;
 use crate::databases::keys::is_service_key;
 use bytes::Bytes;
 use quorate_membership::{KeyChanges, Merge, MergeMode};
@@ -103,8 +103,8 @@ impl MergeRecord {
         }
     }
 
-    /// If these records of all shards of a keyspace show a part of a merge: its job, and the time of
-    /// its first write in milliseconds since 1970.
+    /// If these records of all shards of a keyspace show a part of a merge: its job, and the time
+    /// of its first write in milliseconds since 1970.
     #[must_use]
     pub fn partial_since(records: &[MergeRecord]) -> Option<(u64, i64)> {
         let newest = records.iter().max_by_key(|record| record.version)?;

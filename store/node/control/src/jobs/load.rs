@@ -274,7 +274,8 @@ impl LoadRunner {
         survey: &Survey,
         wanted: &Keyspace,
     ) -> Result<Step, Stop> {
-        let (cluster, load) = (context.cluster, load_of(context));
+        let cluster = context.cluster;
+        let load = load_of(context);
         let Some((id, merge)) = &load.into else {
             // Nothing is fenced, and majorities suffice. The data has fit in its own limits before.
             let linearizable = Keyspace::plain(&wanted.name, wanted.data);

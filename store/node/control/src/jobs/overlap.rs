@@ -1,5 +1,5 @@
-//! Compares the present Redis keys with those in a hidden keyspace, to say what a switch to that one
-//! will change.
+//! Compares the present Redis keys with those in a hidden keyspace, to say what a switch to that
+//! one will change.
 //!
 //! Clients keep writing, so the numbers are exact only for the keys that they leave alone.
 

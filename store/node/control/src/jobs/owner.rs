@@ -119,8 +119,8 @@ pub fn check_owner_feed(
     }
 }
 
-/// Checks the size of a keyspace with Redis data, and of the pages that its owner has staged. The job
-/// checks the size of the result.
+/// Checks the size of a keyspace with Redis data, and of the pages that its owner has staged. The
+/// job checks the size of the result.
 ///
 /// # Errors
 /// One of them is far above the quota.

@@ -185,8 +185,8 @@ impl World {
         self.undos.attempts.insert(hidden, attempt);
     }
 
-    /// While the job of this change has all its Redis data, writes some of its keys. Returns whether
-    /// it has.
+    /// While the job of this change has all its Redis data, writes some of its keys. Returns
+    /// whether it has.
     fn write_restored_keys(&mut self, change: usize) -> bool {
         let is_sealed = |(_, job): (JobId, &Job)| match &job.task {
             Task::Load(load) => {

@@ -71,9 +71,9 @@ impl Dataset {
         }
     }
 
-    /// Executes [`TransferRequest::Merge`](crate::transfer::TransferRequest::Merge) on a leader, and
-    /// adds the effects that it has applied to `applied`. `moment` is the time that their entry has
-    /// in a backup.
+    /// Executes [`TransferRequest::Merge`](crate::transfer::TransferRequest::Merge) on a leader,
+    /// and adds the effects that it has applied to `applied`. `moment` is the time that their entry
+    /// has in a backup.
     pub fn merge(
         &mut self,
         moment: UnixMs,

@@ -5,8 +5,8 @@
 //!                                                           └─ write parts ──┘
 //! ```
 //!
-//! **Problem:** a node may have no memory for a second copy of the keys, and the job must be able to
-//! end without its command.
+//! **Problem:** a node may have no memory for a second copy of the keys, and the job must be able
+//! to end without its command.
 //!
 //! **Idea:** the pages of the command wait on disk (`staged`). The job compares them with the
 //! present keys (`difference`). It tries the keys that differ (`rehearsal`), and later sends
@@ -180,8 +180,8 @@ impl Restore {
     /// all keys are written, compared and released.
     ///
     /// # Errors
-    /// [`Stop::Again`] if another runner must continue. After [`Stop::Fail`], the shards release the
-    /// keys by themselves.
+    /// [`Stop::Again`] if another runner must continue. After [`Stop::Fail`], the shards release
+    /// the keys by themselves.
     pub fn advance(&mut self, context: &mut Context<'_>) -> Result<Option<KeyChanges>, Stop> {
         self.take_responses(context)?;
         loop {

@@ -59,8 +59,8 @@ impl Rehearsal {
     }
 
     /// # Errors
-    /// [`Stop::Fail`] if the effects of a key do not lead to its check, or if the keys are far above
-    /// the quota.
+    /// [`Stop::Fail`] if the effects of a key do not lead to its check, or if the keys are far
+    /// above the quota.
     pub fn add(&mut self, piece: Piece) -> Result<(), Stop> {
         match piece {
             Piece::Effect(effect) => self.add_effect(effect)?,

@@ -25,7 +25,8 @@ const INDEXED_PAGES: usize = 32;
 
 pub(in crate::jobs) struct Staged {
     view: Arc<View>,
-    /// A random number of the command, so that no client can choose a name with the hash of another.
+    /// A random number of the command, so that no client can choose a name with the hash of
+    /// another.
     seed: u64,
     /// The hashes of all keys. They are in order once the index is complete.
     hashes: Vec<u64>,
