@@ -86,7 +86,6 @@ fn undos_keep_other_keys(bug: Option<Bug>) -> bool {
     }
     let outcome = run(&scenario, false);
     assert!(outcome.coverage["job: keys were restored in place"] > 0);
-    println!("{bug:?}: {:?}, {} failed", outcome.violation, outcome.counts.failed);
     outcome.violation.is_none() && outcome.counts.failed == 0
 }
 
