@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 from imports import Import, start_etcd, start_valkey
+from launcher import moment
 from nodes import VALUE_BYTES, Client, Cluster, run, until
 
 QUEUE_COMMANDS_PER_S = 10_000
@@ -100,6 +101,31 @@ def restore_backup(quorate, keyspace):
         return show(f"backup restore {keyspace}", start, run_measured(quorate, *line.split()), node.request("pid"))
 
 
+def undo_one_key(quorate, cluster):
+    """Prints what the undo of one key costs its node, and the longest write to another key meanwhile."""
+    node = cluster.nodes[0]
+    client = Client(node)
+    client.send(["SET", "cart:1", "lamp"])
+    at = moment()
+    client.send(["DEL", "cart:1"])
+
+    pid = node.request("pid")
+    # This resets the peak to the present size.
+    Path(f"/proc/{pid}/clear_refs").write_text("5")
+    before_mib = peak_mib(pid)
+    line = f"backup restore data --at {at} --in-place --prefix cart:1 --yes --endpoints {node.endpoint}"
+    command = subprocess.Popen([quorate, *line.split()], stdout=subprocess.DEVNULL)
+
+    longest_s = 0
+    while command.poll() is None:
+        start = time.monotonic()
+        client.send(["SET", "other", 1])
+        longest_s = max(longest_s, time.monotonic() - start)
+        time.sleep(0.005)
+    assert client.send(["GET", "cart:1"]) == b"lamp"
+    print(f"| undo of one key; longest other write {longest_s:.3f} s | | | +{peak_mib(pid) - before_mib} |", flush=True)
+
+
 def restore_redis(quorate, keys):
     """Returns how many times as long as Valkey the restore of a backup takes."""
     with one_node(quorate) as cluster:
@@ -117,6 +143,7 @@ def restore_redis(quorate, keys):
         command_mib = run_measured(quorate, "import", "large.rdb", "--to", f"127.0.0.1:{node.redis_port}")
         show("import", start, command_mib, node.request("pid"))
         cluster.run("backup", "enable", Path("data-backup").resolve())
+        undo_one_key(quorate, cluster)
     return restore_backup(quorate, "data") / valkey_s
 
 

@@ -31,7 +31,7 @@ PHASES = {
     "replace": ["loading"],
     "recover": ["finishing"],
     "restore": ["checking", "loading"],
-    "undo": ["checking", "loading", "fencing"],
+    "undo": ["checking", "loading", "finishing"],
     "revert": ["loading", "finishing"],
 }
 RESTORES = ["restore", "undo", "revert"]
