@@ -209,12 +209,24 @@ impl Dataset {
         }
         applied.push(self.put_record(Record::Merge, record.encoded()));
 
-        // The job has checked the quota before its commit point. It must not stop halfway for it.
         let grown_bytes = self.memory_bytes().saturating_sub(before_bytes);
-        let eviction = self.write_limits().replace_eviction(None);
-        let has_room = grown_bytes == 0 || self.reserve_for_job(grown_bytes as usize);
-        self.write_limits().replace_eviction(eviction);
+        let has_room = grown_bytes == 0 || self.reserve_for_merge(grown_bytes);
         if has_room { Ok(applied) } else { Err(ResourceLimit::Memory) }
+    }
+
+    /// The job has checked the quota and the room before its commit point, and holds keys until its
+    /// end. So it ignores the quota, and may take the data beyond the memory limit while the pool
+    /// has room. Its own buffers can count as data for a while.
+    fn reserve_for_merge(&mut self, grown_bytes: u64) -> bool {
+        /// The data, its entry, and the copies for its rows.
+        const COPIES: u64 = 4;
+
+        let eviction = self.write_limits().replace_eviction(None);
+        let is_within_limit = self.reserve_for_job(grown_bytes as usize);
+        self.write_limits().replace_eviction(eviction);
+
+        let free_bytes = self.memory_meter().and_then(|meter| meter.free_bytes());
+        is_within_limit || free_bytes.is_some_and(|free_bytes| free_bytes / COPIES >= grown_bytes)
     }
 
     fn apply_piece(&mut self, record: &mut MergeRecord, piece: &Piece, applied: &mut Vec<Effect>) {

@@ -1,7 +1,10 @@
 use crate::transfer::{
     MergeRecord, MergeRequest, MergeStep, Pass, Piece, TransferResponse, selects,
 };
-use crate::{Command, Dataset, Effect, LocalExport, Transaction, TransactionId, UnixMs, bugs};
+use crate::{
+    Command, Dataset, Effect, LocalExport, MemoryMeter, ProcessMemory, Transaction, TransactionId,
+    UnixMs, bugs,
+};
 use bytes::Bytes;
 use quorate_membership::{KeyChanges, Merge, MergeMode, Selection};
 use quorate_resp::Reply;
@@ -240,4 +243,32 @@ fn services_go_back_with_their_database_and_scripts_never() {
     assert_eq!(selected(Selection::default()), [1, 1, 1, 1, 0]);
     assert_eq!(selected(Selection { databases: vec![0], ..Selection::default() }), [1, 0, 1, 0, 0]);
     assert_eq!(selected(merge_of(MergeMode::Undo).selection), [1, 0, 0, 0, 0]);
+}
+
+/// A node whose data has reached its limit, and whose pool has this much room.
+#[derive(Debug)]
+struct Full(u64);
+
+impl MemoryMeter for Full {
+    fn measure(&self) -> Option<ProcessMemory> {
+        Some(ProcessMemory { max: 100 << 20, used: 100 << 20 })
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        Some(self.0)
+    }
+}
+
+#[test]
+fn a_full_node_continues_a_merge_while_its_pool_has_room() {
+    for (pool_bytes, exists) in [(10 << 20, 1), (100 << 10, 0)] {
+        let mut shard = Shard::of(&[]);
+        shard.dataset.set_memory_meter(Some(std::sync::Arc::new(Full(pool_bytes))));
+        shard.begin(MergeMode::Undo);
+
+        let response = shard.write(1, &pieces_of(&["SETRANGE a 200000 x"]));
+        assert_eq!(matches!(response, TransferResponse::Refused(_)), exists == 0);
+        assert_eq!(shard.record().number, exists);
+        assert_eq!(shard.dataset.counts().total(), exists);
+    }
 }

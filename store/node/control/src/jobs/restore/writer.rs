@@ -113,12 +113,22 @@ impl Shard {
         self.record.as_ref().is_some_and(|record| record.has_ended)
     }
 
+    /// Whether the last write gets no further piece if it has this size. It ends within a key only
+    /// if that is large, because clients wait for such a key, and scans for all.
+    fn is_complete(&self, len_bytes: usize, write_len_bytes: usize) -> bool {
+        len_bytes >= if self.is_within_key { 2 * write_len_bytes } else { write_len_bytes }
+    }
+
+    /// Whether its first write can be sent.
+    fn has_write(&self) -> bool {
+        self.writes.len() > usize::from(self.is_within_key)
+    }
+
     /// Returns the encoded size of the piece.
     fn push(&mut self, piece: &Piece, write_len_bytes: usize) -> usize {
         let is_on_its_way = self.writes.len() == 1 && self.sent == Some(Sent::Write);
-        if is_on_its_way
-            || self.writes.back().is_none_or(|last| last.pieces.len() >= write_len_bytes)
-        {
+        let last_len_bytes = self.writes.back().map_or(usize::MAX, |last| last.pieces.len());
+        if is_on_its_way || self.is_complete(last_len_bytes, write_len_bytes) {
             self.writes.push_back(Write { pieces: Vec::new(), continues_key: self.is_within_key });
         }
         self.is_within_key = matches!(piece, Piece::Effect(_));
@@ -178,7 +188,9 @@ impl Writer {
 
     /// Whether more pieces should be added now.
     pub fn has_capacity(&self) -> bool {
+        // A large string can wait for its check, and nothing can be sent until then.
         self.stage == Stage::Collecting
+            || !self.shards.values().any(Shard::has_write)
             || self.waiting_bytes < WAITING_WRITES_MAX * self.limits.write_len_bytes
     }
 
@@ -244,7 +256,7 @@ impl Writer {
         let ready = self.shards.iter().filter(|(_, shard)| is_ready(shard));
         for number in ready.map(|(number, _)| *number).collect::<Vec<_>>() {
             let shard = &self.shards[&number];
-            if !shard.writes.is_empty() {
+            if shard.has_write() {
                 self.send_write(context, number);
             } else if may_end && shard.record.is_some() && !shard.has_ended() {
                 self.send_step(context, number, MergeStep::End);
