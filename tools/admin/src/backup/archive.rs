@@ -31,7 +31,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
+/// A node holds each object that it passes on twice, so it gets fewer requests than a bucket.
 const CONCURRENT_READS: usize = 8;
+const CONCURRENT_READS_OF_NODE: usize = 3;
 /// How long a command waits for the backup to get a moment that has just passed.
 const CATCH_UP: Duration = Duration::from_secs(12);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -512,7 +514,8 @@ impl Source for Archive<'_> {
         &self,
         names: Vec<String>,
     ) -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_> {
-        let mut objects = stream::iter(names).map(|name| self.get(name)).buffered(CONCURRENT_READS);
+        let reads = if self.is_of_cluster() { CONCURRENT_READS_OF_NODE } else { CONCURRENT_READS };
+        let mut objects = stream::iter(names).map(|name| self.get(name)).buffered(reads);
         let objects = std::iter::from_fn(move || self.context.runtime.block_on(objects.next()));
         Box::new(objects.inspect(|object| {
             self.progress.inc(object.as_ref().map_or(0, |content| content.len() as u64));
