@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** the history lists an object only after the bucket has stored it.
 
-use crate::history::{History, Position, Snapshot, Span};
+use crate::history::{History, Position, Snapshot, Span, Window};
 use crate::interface::{Confirmed, Effect, Job, LogRead, Outcome, Policy, ShardState};
 use crate::manifest::Manifest;
 use crate::segment::{self, Segment};
@@ -203,15 +203,18 @@ impl ShardWriter {
     }
 
     /// A child is restored from this history until its first own snapshot. So the way to its split
-    /// is kept until those moments have expired, but for at most one more retention period.
+    /// is kept until those moments have expired. For a child that has none within the retention, it
+    /// is kept for at most one more retention period.
     fn expire(&mut self, policy: &Policy, published: &Manifest) {
         // The margin lets a restore to the oldest moment finish.
         let horizon_ms = self.target.ended_ms - policy.keep_ms - policy.keep_ms / 16;
         let group = self.history.group;
         let is_needed = |split: &&Split| {
             let child = published.shards.get(&group.keyspace().shard(split.child));
+            let is_recent = |window: &Window| window.until_ms > horizon_ms;
+            let has_moments = child.is_some_and(|child| child.windows().iter().any(is_recent));
             split.parent == group.number()
-                && split.at_ms > horizon_ms - policy.keep_ms
+                && (has_moments || split.at_ms > horizon_ms - policy.keep_ms)
                 && child.is_none_or(|child| child.snapshots().any(|snapshot| snapshot.parts == 0))
         };
         let needed = self.history.splits.values().filter(is_needed).map(|split| split.index).min();
