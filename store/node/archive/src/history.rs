@@ -22,7 +22,8 @@ pub struct History {
     pub(crate) declaration: String,
     /// The lineage of the keyspace, which a conversion keeps. Only the first shard has it.
     pub(crate) lineage: GroupId,
-    /// The moments at which the leader knew no time that most clocks showed, oldest first.
+    /// The moments at which the leader knew no time that most clocks showed, and those that
+    /// occur twice because the clocks were set back. Oldest first.
     pub(crate) doubts: Vec<Window>,
     /// The split that has created the shard, if one has, and its own. By child.
     pub(crate) splits: BTreeMap<usize, Split>,

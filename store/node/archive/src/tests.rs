@@ -411,6 +411,19 @@ fn a_wall_clock_that_jumps_deletes_no_moment() {
 }
 
 #[test]
+fn the_moments_after_the_clocks_were_set_back_have_the_new_keys() {
+    for step_ms in [2_500, 30_500, 70_500] {
+        let mut world = World::after(100);
+        world.now_ms -= step_ms;
+        world.run(5);
+
+        let keyspace = world.manifest().keyspace(world.keyspace.id).unwrap();
+        assert_eq!(world.keys_at(world.now_ms - ROUND_MS).unwrap(), 104, "{step_ms}");
+        assert!(!keyspace.is_time_agreed(99_999) && keyspace.is_time_agreed(20_000), "{step_ms}");
+    }
+}
+
+#[test]
 fn a_new_leader_hides_no_moment_that_the_former_one_has_listed() {
     let mut world = World::after(5);
     let read = world.objects["manifest"].clone();

@@ -24,6 +24,8 @@ const SEGMENTS_MAX: u64 = 4096;
 const SNAPSHOTS_MAX: i64 = 256;
 /// If the clock is set back by more than this, a new span begins.
 const CLOCK_STEP_MAX_MS: i64 = 60_000;
+/// The same if most clocks show the new time. Then it is no error of one leader that will pass.
+const AGREED_STEP_MAX_MS: i64 = 1_000;
 /// A new leader stays out of at most this many manifests, while it catches up.
 const SKIPPED_MANIFESTS_MAX: u32 = 16;
 
@@ -165,7 +167,13 @@ impl ShardWriter {
         self.note_splits(&state)?;
         if matches!(self.log, LogState::Ready | LogState::Paused) {
             self.log = LogState::Ready;
-            if !self.can_continue(&state, now_ms) {
+            let repeated_until_ms = self.repeated_until_ms(now_ms);
+            if let Some(until_ms) = repeated_until_ms {
+                // Only the times that the span covers occur twice.
+                let from_ms = self.span().window().map_or(until_ms, |window| window.from_ms);
+                self.history.doubt(now_ms.max(from_ms), until_ms);
+            }
+            if repeated_until_ms.is_some() || !self.can_continue(&state, now_ms) {
                 return self.begin_span(&state, out);
             }
         }
@@ -177,6 +185,15 @@ impl ShardWriter {
             self.begin_snapshot(&state)?;
         }
         Ok(())
+    }
+
+    /// If the clocks were set back: the last of the times that will occur a second time. The span
+    /// would give all new entries that time, so no moment before it would have them.
+    fn repeated_until_ms(&self, now_ms: i64) -> Option<i64> {
+        let until_ms = self.history.spans.last()?.until_ms;
+        let step_max_ms =
+            if self.target.is_time_agreed { AGREED_STEP_MAX_MS } else { CLOCK_STEP_MAX_MS };
+        (until_ms > now_ms + step_max_ms).then_some(until_ms)
     }
 
     /// Whether the last span can grow up to this state and time.
@@ -197,9 +214,7 @@ impl ShardWriter {
             return false;
         }
 
-        last.last.index <= state.applied
-            && last.until_ms <= now_ms + CLOCK_STEP_MAX_MS
-            && !would_cover
+        last.last.index <= state.applied && !would_cover
     }
 
     /// A child is restored from this history until its first own snapshot. So the way to its split

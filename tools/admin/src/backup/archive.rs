@@ -36,6 +36,8 @@ const CONCURRENT_READS: usize = 8;
 const CONCURRENT_READS_OF_NODE: usize = 3;
 /// How long a command waits for the backup to get a moment that has just passed.
 const CATCH_UP: Duration = Duration::from_secs(12);
+/// The newest moment of a running backup is at most this far ahead of the time of the cluster.
+const AHEAD_MAX: Duration = Duration::from_secs(2);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 pub(super) const NO_AGREED_TIME: &str =
     "too few clocks of the cluster agree, so its time is unknown (see `quorate status`)";
@@ -206,17 +208,31 @@ impl<'a> Archive<'a> {
 
     /// Waits a few seconds for a moment that the running backup is about to get.
     pub fn catch_up(&mut self, name: &str, at_ms: i64) -> Result<(), Failure> {
-        let recent_ms = self.info.unix_ms - CATCH_UP.as_millis() as i64;
-        let lacks_it = |keyspace: ArchivedKeyspace| {
-            (keyspace.declaration.name == name || keyspace.declaration.id == DEFAULT_GROUP)
-                && keyspace.declaration.level.has_leader()
-                && keyspace
-                    .windows
-                    .last()
-                    .is_none_or(|last| (recent_ms..at_ms).contains(&last.until_ms))
+        let now_ms = self.info.unix_ms;
+        let wait_ms = CATCH_UP.as_millis() as i64;
+        if at_ms.abs_diff(now_ms) >= wait_ms.unsigned_abs() {
+            return Ok(());
+        }
+
+        let ends_ms = |manifest: &Manifest| -> Vec<Option<i64>> {
+            let needed = manifest.keyspaces().filter(|ArchivedKeyspace { declaration, .. }| {
+                (declaration.name == name || declaration.id == DEFAULT_GROUP)
+                    && declaration.level.has_leader()
+            });
+            needed.map(|keyspace| keyspace.windows.last().map(|last| last.until_ms)).collect()
         };
-        let is_near = at_ms.abs_diff(self.info.unix_ms) < CATCH_UP.as_millis() as u64;
-        self.wait_while(|manifest| is_near && manifest.keyspaces().any(lacks_it))
+        let is_behind =
+            |end_ms: Option<i64>| end_ms.is_none_or(|ms| (now_ms - wait_ms..at_ms).contains(&ms));
+        // After the clocks were set back, the backup has this time from before that, without the
+        // newest keys.
+        let started = Instant::now();
+        let is_ahead = |end_ms: Option<i64>| {
+            end_ms > Some(now_ms + (started.elapsed() + AHEAD_MAX).as_millis() as i64)
+        };
+
+        self.wait_while(|manifest| {
+            ends_ms(manifest).into_iter().any(|end_ms| is_behind(end_ms) || is_ahead(end_ms))
+        })
     }
 
     /// Waits a few seconds at most, and only for the running backup.
@@ -329,7 +345,7 @@ impl<'a> Archive<'a> {
         };
         if !keyspace.is_time_agreed(*at_ms) {
             warn(format!(
-                ": too few clocks of the cluster agreed at {}, so that time may be wrong.{effect}",
+                ": at {}, the clocks of the cluster disagreed or were set back, so that time may be wrong.{effect}",
                 show(*at_ms)
             ));
         } else if has_deadlines && self.cutoff_ms > 0 && !self.info.is_time_agreed {
