@@ -99,8 +99,9 @@ pub type Survey = BTreeMap<NodeId, Report>;
 pub struct Report {
     pub capacity: Capacity,
     pub groups: BTreeMap<GroupId, GroupReport>,
-    /// The shards that it backs up, and of which the backup can restore a moment.
-    pub archived: BTreeSet<GroupId>,
+    /// The shards that it backs up, each with the newest moment that the backup can restore, in
+    /// milliseconds since 1970.
+    pub archived: BTreeMap<GroupId, i64>,
     /// The [keyspaces](GroupId::keyspace) in which it has damage, or lacks writes because of
     /// damage.
     pub damaged: BTreeSet<GroupId>,

@@ -133,8 +133,8 @@ mod tests {
                     has_backup,
                     configuration: &|_| Default::default(),
                 };
-                let report =
-                    Report { archived: archived.iter().copied().collect(), ..Report::default() };
+                let archived = archived.iter().map(|shard| (*shard, 99_000)).collect();
+                let report = Report { archived, ..Report::default() };
                 let mut out = Vec::new();
                 let waits = purges.step(
                     Time::from_millis(1000 * ran_s),
@@ -154,5 +154,7 @@ mod tests {
         check((100, 100), false, &[], "purges");
         check((100, 100), true, &shards[..1], "waits");
         check((100, 100), true, &shards, "purges");
+        // The backup has stopped at the second 99.
+        check((120, 120), true, &shards, "waits");
     }
 }

@@ -8,6 +8,8 @@ use quorate_types::{BUCKETS, GroupId, NodeId};
 /// Uneven shards may cost a cache this fraction (1/n) of its data, or this many bytes.
 const EVICTED_SHARE: u64 = 4;
 const EVICTED_MIN_BYTES: u64 = 64 << 10;
+/// A backup that works is a round or two behind. The log keeps what it lacks, but not for ever.
+const BACKUP_LAG_MAX_MS: i64 = 15_000;
 
 /// Checks that the data fits in the limit of the new keyspace, and beside the old one on each
 /// member.
@@ -101,11 +103,17 @@ pub(super) fn check_room(
 
 /// Whether the backup can restore the present keys of a keyspace. True if there is no backup.
 pub(crate) fn is_backed_up(cluster: &Cluster<'_>, survey: &Survey, keyspace: &Keyspace) -> bool {
-    let is_archived =
-        |shard: &GroupId| survey.values().any(|report| report.archived.contains(shard));
-    // Without a leader, one snapshot has all shards.
-    let shards = if keyspace.level.has_leader() { keyspace.shards() } else { vec![keyspace.id] };
-    !cluster.has_backup || shards.iter().all(is_archived)
+    let newest_ms =
+        |shard: GroupId| survey.values().filter_map(|report| report.archived.get(&shard)).max();
+    let is_recent =
+        |shard| newest_ms(shard).is_some_and(|ms| ms + BACKUP_LAG_MAX_MS >= cluster.unix_ms);
+
+    match keyspace.level.has_leader() {
+        _ if !cluster.has_backup => true,
+        true => keyspace.shards().into_iter().all(is_recent),
+        // One snapshot has all shards, and the next one can be an hour away.
+        false => newest_ms(keyspace.id).is_some(),
+    }
 }
 
 /// Checks that each loaded shard fits in its part of the limit. Keys with the same `{tag}` can fill

@@ -77,6 +77,11 @@ enum Step {
         then: Box<Step>,
         since: Time,
     },
+    /// Asks about the backup again from this time on, and continues with `then`.
+    CheckBackup {
+        then: Box<Step>,
+        at: Time,
+    },
     Switch(Box<Transfer>),
     Restore(Box<Restore>),
     Merge(Box<KeysMerge>),
@@ -110,6 +115,10 @@ pub(super) fn is_staged(cluster: &Cluster<'_>, hidden: GroupId) -> Result<bool, 
 fn load_of<'a>(context: &Context<'a>) -> &'a Load {
     let Task::Load(load) = &context.job.task else { unreachable!("it is this kind of job") };
     load
+}
+
+fn is_undo(context: &Context<'_>) -> bool {
+    load_of(context).into.as_ref().is_some_and(|(_, merge)| merge.mode == MergeMode::Undo)
 }
 
 impl Runner for LoadRunner {
@@ -203,9 +212,10 @@ impl LoadRunner {
                 None => Step::PreviewKeys(merge),
             },
             Step::Ask { then, since } => match is_approved(context, since)? {
-                true => *then,
+                true => Step::CheckBackup { then, at: context.now },
                 false => Step::Ask { then, since },
             },
+            Step::CheckBackup { then, at } => self.check_backup_again(context, then, at)?,
 
             Step::Switch(mut transfer) => {
                 transfer.advance(context)?;
@@ -286,10 +296,8 @@ impl LoadRunner {
         };
 
         let source = cluster.serving(*id)?;
-        if merge.mode == MergeMode::Undo && !is_backed_up(cluster, survey, &source) {
-            return self.await_backup(context, &source);
-        } else if self.waiting_since.take().is_some() {
-            context.note(String::new());
+        if let Some(until) = self.await_backup(context, survey)? {
+            return Ok(Step::AwaitBackup(until));
         }
         let is_import = merge.mode == MergeMode::Import;
         let counted_bytes =
@@ -322,8 +330,21 @@ impl LoadRunner {
         Ok(Step::Stage { is_staged: true })
     }
 
-    /// An undo keeps no copy of what it overwrites, so only the backup can bring that back.
-    fn await_backup(&mut self, context: &mut Context<'_>, source: &Keyspace) -> Result<Step, Stop> {
+    /// An undo keeps no copy of what it overwrites, so only the backup can bring that back. Returns
+    /// when to ask again, if the job must wait.
+    fn await_backup(
+        &mut self,
+        context: &mut Context<'_>,
+        survey: &Survey,
+    ) -> Result<Option<Time>, Stop> {
+        let source = destination(context)?;
+        if !is_undo(context) || is_backed_up(context.cluster, survey, &source) {
+            if self.waiting_since.take().is_some() {
+                context.note(String::new());
+            }
+            return Ok(None);
+        }
+
         let name = &source.name;
         if context.now.since(*self.waiting_since.get_or_insert(context.now)) >= BACKUP_WAIT_MAX {
             return Err(Stop::Fail(format!(
@@ -332,7 +353,30 @@ impl LoadRunner {
             )));
         }
         context.note(format!("waits until the backup has the present keys of keyspace {name:?}"));
-        Ok(Step::AwaitBackup(context.now + BACKUP_PAUSE))
+        Ok(Some(context.now + BACKUP_PAUSE))
+    }
+
+    /// The backup may have failed while the keys were loaded, or while an operator hesitated.
+    fn check_backup_again(
+        &mut self,
+        context: &mut Context<'_>,
+        then: Box<Step>,
+        at: Time,
+    ) -> Result<Step, Stop> {
+        if !is_undo(context) || !context.cluster.has_backup {
+            return Ok(*then);
+        }
+
+        if context.attempt.calls.is_idle() && context.now >= at {
+            context.call(0, Work::Survey);
+        }
+        let Some((_, Outcome::Survey(survey))) = context.attempt.calls.take() else {
+            return Ok(Step::CheckBackup { then, at });
+        };
+        Ok(match self.await_backup(context, &survey)? {
+            Some(at) => Step::CheckBackup { then, at },
+            None => *then,
+        })
     }
 
     fn open_staged(&self, context: &mut Context<'_>, wanted: &Keyspace) -> Result<Step, Stop> {

@@ -419,7 +419,7 @@ impl Session<'_> {
                 *led_since_ms.entry(group).or_insert(before.get(&group).copied().unwrap_or(now_ms));
             let windows =
                 archiver.published().shards.get(&group).map(History::windows).unwrap_or_default();
-            progress.archived.extend((!windows.is_empty()).then_some(group));
+            progress.archived.extend(windows.last().map(|last| (group, last.until_ms)));
             // A large snapshot may take as long as the interval.
             let pause_ms =
                 if keyspace.has_leader() { 0 } else { 2 * self.settings.policy().interval_ms };

@@ -2,7 +2,7 @@
 
 use quorate_archive::Window;
 use quorate_types::GroupId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 #[derive(Clone, Default, Debug)]
 pub struct BackupProgress {
@@ -12,8 +12,9 @@ pub struct BackupProgress {
     pub fork: Option<String>,
     /// The keyspaces that this node backs up shards of, by name.
     pub keyspaces: BTreeMap<String, KeyspaceProgress>,
-    /// The shards that this node backs up and that can already be restored.
-    pub archived: BTreeSet<GroupId>,
+    /// The shards that this node backs up and that can already be restored, each with its newest
+    /// moment in milliseconds since 1970.
+    pub archived: BTreeMap<GroupId, i64>,
 }
 
 /// The progress of those shards of a keyspace that this node backs up.

@@ -20,7 +20,7 @@ pub struct RecoveryReport {
     /// node leads or that have no leader.
     pub prepared: BTreeMap<GroupId, Vec<PreparedTransaction>>,
     /// As [`quorate_control::Report::archived`].
-    pub archived: BTreeSet<GroupId>,
+    pub archived: BTreeMap<GroupId, i64>,
     /// Whether a replica is damaged, and not repaired yet.
     pub is_damaged: bool,
     /// As [`quorate_control::Report::damaged`].

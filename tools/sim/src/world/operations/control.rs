@@ -240,8 +240,7 @@ impl World {
             let published =
                 running.backup.iter().flat_map(|backup| &backup.archiver.published().shards);
             let archived = published
-                .filter(|(_, history)| !history.windows().is_empty())
-                .map(|(id, _)| *id)
+                .filter_map(|(id, history)| Some((*id, history.windows().last()?.until_ms)))
                 .collect();
 
             let replicas = || running.workers.replicas().map(quorate_node::Replica::status);
