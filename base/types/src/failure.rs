@@ -30,7 +30,7 @@ pub enum RequestFailure {
     NoKeyspace,
     /// Nothing was done: the keyspace is declared read-only.
     ReadOnly,
-    /// Nothing was done: a job is switching the keyspace to other shards. The request can be
+    /// Nothing was done: a job restores these keys, or switches their shards. The request can be
     /// repeated in a moment.
     Fenced,
     /// The node is shutting down. A write in progress **may have been done**.
@@ -90,7 +90,7 @@ impl fmt::Display for RequestFailure {
             RequestFailure::NoKeyspace => "the keyspace was deleted; nothing was done",
             RequestFailure::ReadOnly => "the keyspace is read-only; nothing was done",
             RequestFailure::Fenced => {
-                "a job is switching the keyspace to other shards; nothing was done"
+                "a job restores these keys, or switches their shards; nothing was done"
             }
             RequestFailure::Stopped => "the node is shutting down",
         })

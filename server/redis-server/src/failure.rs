@@ -75,7 +75,7 @@ impl fmt::Display for CommandFailure {
             }
             CommandFailure::Failed(RequestFailure::ReadOnly) => "READONLY the keyspace is read-only, so nothing was done",
             CommandFailure::Failed(RequestFailure::Fenced) => {
-                "TRYAGAIN a job is switching the keyspace to other shards, so nothing was done: try again; `quorate job list` shows the job"
+                "TRYAGAIN a job restores these keys, or switches their shards, so nothing was done: try again; `quorate job list` shows the job"
             }
             CommandFailure::Failed(RequestFailure::Loading) => {
                 "LOADING this node is new and still copies the data, so nothing was done: use another node"

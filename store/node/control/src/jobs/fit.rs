@@ -47,6 +47,20 @@ pub(super) fn check_limit(total_bytes: u64, wanted: &Keyspace) -> Result<(), Str
     Ok(())
 }
 
+/// Checks the limit of a keyspace that gets more data. Returns how much of that stays in memory:
+/// a cache evicts what exceeds its limit, but needs room for the rest.
+pub(super) fn check_growth(
+    present_bytes: u64,
+    growth_bytes: u64,
+    keyspace: &Keyspace,
+) -> Result<u64, String> {
+    if let Some(cache) = keyspace.eviction().filter(|eviction| eviction.policy.evicts()) {
+        return Ok(growth_bytes.min(cache.max_memory_bytes.saturating_sub(present_bytes)));
+    }
+    check_limit(without_overshoot(present_bytes.saturating_add(growth_bytes)), keyspace)?;
+    Ok(growth_bytes)
+}
+
 /// What a job adds to the members.
 #[derive(Clone, Copy)]
 pub(super) enum Addition {
@@ -158,5 +172,25 @@ fn shown_size(len_bytes: u64) -> String {
     match len_bytes.div_ceil(1 << 10) {
         kib @ ..10_240 => format!("{kib} KiB"),
         kib => format!("{} MiB", kib.div_ceil(1 << 10)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Keyspace, check_growth};
+
+    #[test]
+    fn a_cache_needs_room_up_to_its_limit() {
+        let kept_mb = |eviction: &str, present_mb: u64, growth_mb: u64| {
+            let settings = format!("data = 'redis', quota_bytes = '60mb', eviction = '{eviction}'");
+            let file = format!("keyspace = [{{ name = 'k', level = 'linearizable', {settings} }}]");
+            let keyspace = Keyspace::parse_all(&file).unwrap().remove(0);
+            check_growth(present_mb << 20, growth_mb << 20, &keyspace).ok().map(|bytes| bytes >> 20)
+        };
+
+        assert_eq!(kept_mb("allkeys-lru", 0, 40), Some(40));
+        assert_eq!(kept_mb("allkeys-lru", 50, 40), Some(10));
+        assert_eq!(kept_mb("noeviction", 0, 40), Some(40));
+        assert_eq!(kept_mb("noeviction", 50, 40), None);
     }
 }

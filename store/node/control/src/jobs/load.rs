@@ -13,7 +13,8 @@
 
 use super::fences::{Round, load_quorum};
 use super::fit::{
-    Addition, check_limit, check_room, is_backed_up, size_of_keyspace, without_overshoot,
+    Addition, check_growth, check_limit, check_room, is_backed_up, size_of_keyspace,
+    without_overshoot,
 };
 use super::holders::Holders;
 use super::merge::{KeysMerge, check_empty};
@@ -524,13 +525,13 @@ fn measure(
     };
 
     let into = destination(context)?;
-    let evicts = into.eviction().is_some_and(|eviction| eviction.policy.evicts());
-    if growth_bytes > 0 && !evicts {
-        let total_bytes = size_of_keyspace(&survey, &into).saturating_add(growth_bytes);
-        check_limit(without_overshoot(total_bytes), &into).map_err(Stop::Fail)?;
-        check_room(context.cluster, &survey, Addition::InMemory, growth_bytes, &into)
+    if growth_bytes > 0 {
+        let present_bytes = size_of_keyspace(&survey, &into);
+        let kept_bytes = check_growth(present_bytes, growth_bytes, &into).map_err(Stop::Fail)?;
+        check_room(context.cluster, &survey, Addition::InMemory, kept_bytes, &into)
             .map_err(Stop::Fail)?;
     }
+
     let changes = context.attempt.progress.preview.total();
     Ok(ask(context, changes, Step::Restore(restore)))
 }
