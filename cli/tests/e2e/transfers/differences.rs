@@ -135,3 +135,27 @@ fn some_keys_of_a_causal_keyspace_go_back_while_a_node_is_down() {
     redis.until("SCARD cart:1", "2");
     redis.until("EXISTS cart:2 other", "1");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_value_that_a_converted_keyspace_cannot_hold_is_refused_before_any_change() {
+    let cluster = start(1, "--level linearizable");
+    let dir = tempfile::tempdir().unwrap();
+    let mut redis = open(&cluster, 0);
+    redis.check("SET cart:1 lamp", "OK");
+    redis.check("RPUSH queue job", "1");
+    let at = backed_up(&cluster, dir.path());
+
+    redis.check("DEL queue cart:1", "2");
+    quorate(&cluster.endpoints(), "keyspace alter carts --level causal --yes").unwrap();
+    let mut redis = open(&cluster, 0);
+    redis.until("SET cart:2 desk", "OK");
+
+    let line = format!("backup restore carts --in-place --yes --at {at}");
+    let refusal = quorate(&cluster.endpoints(), &line).unwrap_err();
+    assert!(refusal.contains("queue") && refusal.contains("a list needs a leader"), "{refusal}");
+    redis.check("GET cart:2", "desk");
+
+    let (report, _) = undo(&cluster, &format!("--at {at} --exclude queue"));
+    assert_eq!(changes(&report), json!([1, 0, 1]));
+}

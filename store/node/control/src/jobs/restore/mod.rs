@@ -149,7 +149,7 @@ impl Restore {
                 difference,
                 preview,
                 size,
-                rehearsal: Rehearsal::new(self.quota_bytes, context.attempt.runner),
+                rehearsal: Rehearsal::new(&self.into, self.quota_bytes, context.attempt.runner),
             }));
         }
         let Step::Preview(previewing) = &mut self.step else { unreachable!("it is not approved") };
@@ -255,7 +255,8 @@ impl Restore {
                 let completed = writer.completed(self.merge.mode == MergeMode::Missing);
                 let difference = Difference::new(&self.into, self.merge.clone(), completed);
                 if self.quota_bytes.is_some() {
-                    self.written = Some(Rehearsal::new(self.quota_bytes, context.attempt.runner));
+                    self.written =
+                        Some(Rehearsal::new(&self.into, self.quota_bytes, context.attempt.runner));
                 }
                 Step::Compare(writer, Box::new(difference))
             }

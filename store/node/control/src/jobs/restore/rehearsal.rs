@@ -1,13 +1,14 @@
 //! Loads the keys of a difference one at a time, before any shard gets them.
 //!
-//! So a damaged page is found before the commit point, and the memory that the keys need does not
-//! depend on what a command claims.
+//! So a damaged page, or a value that the keyspace can no longer hold, is found before the commit
+//! point. And the memory that the keys need does not depend on what a command claims.
 
 use super::staged::incomplete;
+use crate::jobs::loader::shown;
 use crate::jobs::stop::Stop;
-use quorate_node::declaration::DATABASES_MAX;
-use quorate_redis_data::transfer::{Piece, TransferResponse, Values};
-use quorate_redis_data::{Change, Dataset, Effect, HashSeed, UnixMs};
+use quorate_node::declaration::{DATABASES_MAX, Keyspace};
+use quorate_redis_data::transfer::{Obstacle, Piece, Target, TransferResponse, Values};
+use quorate_redis_data::{Change, Dataset, Effect, HashSeed, UnixMs, as_commands};
 use quorate_types::Bytes;
 
 /// A larger value is loaded in parts of this size. Its shard compares it.
@@ -27,6 +28,7 @@ pub(super) struct Rehearsal {
     /// It has at most the last part of the current key.
     dataset: Dataset,
     seed: HashSeed,
+    target: Target,
     /// The keys that it has had, and the size of their names.
     keys: u64,
     names_bytes: usize,
@@ -40,11 +42,12 @@ pub(super) struct Rehearsal {
 
 impl Rehearsal {
     /// No client may know `seed`, or it could choose names with the same hash.
-    pub fn new(quota_bytes: Option<u64>, seed: u64) -> Rehearsal {
+    pub fn new(into: &Keyspace, quota_bytes: Option<u64>, seed: u64) -> Rehearsal {
         let seed = HashSeed(seed);
         Rehearsal {
             dataset: Dataset::with_seed(DATABASES_MAX, seed),
             seed,
+            target: into.target(),
             keys: 0,
             names_bytes: 0,
             part_bytes: 0,
@@ -59,8 +62,8 @@ impl Rehearsal {
     }
 
     /// # Errors
-    /// [`Stop::Fail`] if the effects of a key do not lead to its check, or if the keys are far
-    /// above the quota.
+    /// [`Stop::Fail`] if the effects of a key do not lead to its check, if the keyspace cannot hold
+    /// it, or if the keys are far above the quota.
     pub fn add(&mut self, piece: Piece) -> Result<(), Stop> {
         match piece {
             Piece::Effect(effect) => self.add_effect(effect)?,
@@ -68,7 +71,7 @@ impl Rehearsal {
                 if !std::mem::take(&mut self.is_later_part) && !self.dataset.passes(&check) {
                     return Err(incomplete());
                 }
-                self.end_part(check.database, check.key);
+                self.end_part(check.database, check.key)?;
             }
         }
 
@@ -83,7 +86,7 @@ impl Rehearsal {
 
     fn add_effect(&mut self, effect: Effect) -> Result<(), Stop> {
         if self.part_bytes >= PART_LEN_BYTES {
-            self.end_part(effect.database, effect.change.key().cloned().unwrap_or_default());
+            self.end_part(effect.database, effect.change.key().cloned().unwrap_or_default())?;
             self.is_later_part = true;
         }
 
@@ -96,15 +99,24 @@ impl Rehearsal {
         if self.dataset.load_values(UnixMs(0), &values, &mut applied) != TransferResponse::Loaded {
             return Err(incomplete());
         }
+        // The deadline of a field can come in another part than the field.
+        if self.is_later_part && !self.target.has_leader {
+            as_commands(&values).map_err(|key| unfit(&key, Obstacle::FieldExpiry))?;
+        }
         if self.is_later_part && applied.is_empty() {
             self.memory_bytes += len_bytes * UNAPPLIED_FACTOR;
         }
         Ok(())
     }
 
-    /// Measures the loaded part, and deletes it.
-    fn end_part(&mut self, database: u16, key: Bytes) {
-        self.memory_bytes += self.dataset.get(database, &key).map_or(0, |held| held.memory_bytes());
+    /// Checks and measures the loaded part, and deletes it.
+    fn end_part(&mut self, database: u16, key: Bytes) -> Result<(), Stop> {
+        if let Some(held) = self.dataset.get(database, &key) {
+            if let Some(obstacle) = self.dataset.obstacle(self.target, database, held) {
+                return Err(unfit(&key, obstacle));
+            }
+            self.memory_bytes += held.memory_bytes();
+        }
         self.part_bytes = 0;
 
         self.keys += 1;
@@ -115,17 +127,27 @@ impl Rehearsal {
             self.keys = 0;
             self.names_bytes = 0;
         }
+        Ok(())
     }
+}
+
+/// The keyspace was converted after the moment of the backup.
+fn unfit(key: &Bytes, obstacle: Obstacle) -> Stop {
+    Stop::Fail(format!(
+        "the keyspace can no longer hold {}: {obstacle}. Leave it out with --exclude or --database, or restore with --as",
+        shown(key)
+    ))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Bytes, Change, Effect, Piece, Rehearsal};
+    use super::{Bytes, Change, Effect, Keyspace, Piece, Rehearsal};
+    use quorate_node::declaration::Data;
 
     #[test]
     fn the_start_of_a_value_does_not_hide_the_size_of_its_rest() {
         let key = Bytes::from(vec![b'k'; 1 << 10]);
-        let mut rehearsal = Rehearsal::new(Some(1 << 10), 0);
+        let mut rehearsal = Rehearsal::new(&Keyspace::plain("k", Data::Redis), Some(1 << 10), 0);
         let mut add = |change| rehearsal.add(Piece::Effect(Effect { database: 0, change })).is_ok();
         assert!((0..2_002).all(|_| add(Change::Delete { key: key.clone() })));
 
