@@ -30,6 +30,7 @@ struct Bucket {
     objects: BTreeMap<String, Bytes>,
     /// Reads of the objects with this prefix get status 503.
     busy: Option<&'static str>,
+    is_full: bool,
 }
 
 impl S3 {
@@ -61,6 +62,11 @@ impl S3 {
     pub fn set_busy(&self, prefix: Option<&'static str>) {
         self.bucket.lock().unwrap().busy = prefix;
     }
+
+    /// A full bucket refuses uploads, and can still be read.
+    pub fn set_full(&self, is_full: bool) {
+        self.bucket.lock().unwrap().is_full = is_full;
+    }
 }
 
 /// Passes each TLS connection on to a plain port.
@@ -87,6 +93,7 @@ impl Bucket {
         };
 
         match *request.method() {
+            Method::PUT if self.is_full => empty(StatusCode::INSUFFICIENT_STORAGE),
             Method::PUT if request.headers().contains_key("x-amz-checksum-sha256") => {
                 self.objects.insert(name.to_owned(), request.body().clone());
                 empty(StatusCode::OK)

@@ -6,6 +6,7 @@ use crate::harness::redis::Redis;
 use crate::harness::s3::{ACCESS_KEY, S3};
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 const WAITING: &str = "waiting up to 2 minutes for the backup";
 const FROM: &str = "--from s3://bucket";
@@ -74,4 +75,38 @@ fn a_restore_waits_for_a_bucket_but_not_for_wrong_settings() {
 
     let mut refused = command(&format!("{verify} --s3-endpoint http://{}", free_address()));
     Process::start(&mut refused, &dir.path().join("refused")).wait_for(WAITING);
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_undo_deletes_no_key_that_a_full_bucket_lacks() {
+    let dir = tempfile::tempdir().unwrap();
+    let s3 = S3::start(dir.path());
+    let cluster = Cluster::start(&steady().nodes(1));
+    let command = |line: &str| {
+        let mut command = cluster.command();
+        command.env("QUORATE_ENDPOINTS", cluster.endpoint(0)).env("TMPDIR", dir.path());
+        command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", "s");
+        command.env("AWS_ENDPOINT_URL", &s3.url).env("AWS_CA_BUNDLE", &s3.certificate);
+        command.arg("backup").args(line.split(' '));
+        command
+    };
+    let enabled = command("enable s3://bucket --json").output().unwrap();
+    let status: serde_json::Value = serde_json::from_slice(&enabled.stdout).unwrap();
+    let at = status["keyspaces"][1]["windows"][0]["until"].as_str().unwrap();
+
+    s3.set_full(true);
+    let mut redis = Redis::log_in(&cluster, 0, "root");
+    redis.until("SET order paid", "OK");
+    // A backup may be 15 seconds behind.
+    std::thread::sleep(Duration::from_secs(16));
+
+    let line = format!("restore redis --in-place --yes --at {at}");
+    let mut undo = Process::start(&mut command(&line), &dir.path().join("undo"));
+    undo.wait_for("waits until the backup has the present keys");
+    redis.check("GET order", "paid");
+
+    s3.set_full(false);
+    assert!(undo.wait().success());
+    redis.check("EXISTS order", "0");
 }

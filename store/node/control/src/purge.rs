@@ -154,7 +154,5 @@ mod tests {
         check((100, 100), false, &[], "purges");
         check((100, 100), true, &shards[..1], "waits");
         check((100, 100), true, &shards, "purges");
-        // The backup has stopped at the second 99.
-        check((120, 120), true, &shards, "waits");
     }
 }

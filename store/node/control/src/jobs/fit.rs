@@ -115,19 +115,31 @@ pub(super) fn check_room(
     ))
 }
 
-/// Whether the backup can restore the present keys of a keyspace. True if there is no backup.
+/// Whether the backup can restore a moment of a keyspace. True if there is no backup.
 pub(crate) fn is_backed_up(cluster: &Cluster<'_>, survey: &Survey, keyspace: &Keyspace) -> bool {
-    let newest_ms =
-        |shard: GroupId| survey.values().filter_map(|report| report.archived.get(&shard)).max();
-    let is_recent =
-        |shard| newest_ms(shard).is_some_and(|ms| ms + BACKUP_LAG_MAX_MS >= cluster.unix_ms);
+    !cluster.has_backup || newest_moment_ms(survey, keyspace).is_some()
+}
 
-    match keyspace.level.has_leader() {
-        _ if !cluster.has_backup => true,
-        true => keyspace.shards().into_iter().all(is_recent),
-        // One snapshot has all shards, and the next one can be an hour away.
-        false => newest_ms(keyspace.id).is_some(),
-    }
+/// Whether that moment is recent. Without a leader, the next snapshot can be an hour away.
+pub(super) fn has_current_backup(
+    cluster: &Cluster<'_>,
+    survey: &Survey,
+    keyspace: &Keyspace,
+) -> bool {
+    let is_recent = |moment_ms| {
+        !keyspace.level.has_leader() || moment_ms + BACKUP_LAG_MAX_MS >= cluster.unix_ms
+    };
+    !cluster.has_backup || newest_moment_ms(survey, keyspace).is_some_and(is_recent)
+}
+
+/// The newest moment that the backup has of all shards.
+fn newest_moment_ms(survey: &Survey, keyspace: &Keyspace) -> Option<i64> {
+    let of_shard = |shard: GroupId| {
+        survey.values().filter_map(|report| report.archived.get(&shard)).max().copied()
+    };
+    // Without a leader, one snapshot has all shards.
+    let shards = if keyspace.level.has_leader() { keyspace.shards() } else { vec![keyspace.id] };
+    shards.into_iter().map(of_shard).min().flatten()
 }
 
 /// Checks that each loaded shard fits in its part of the limit. Keys with the same `{tag}` can fill

@@ -13,7 +13,7 @@
 
 use super::fences::{Round, load_quorum};
 use super::fit::{
-    Addition, check_growth, check_limit, check_room, is_backed_up, size_of_keyspace,
+    Addition, check_growth, check_limit, check_room, has_current_backup, size_of_keyspace,
     without_overshoot,
 };
 use super::holders::Holders;
@@ -339,7 +339,7 @@ impl LoadRunner {
         survey: &Survey,
     ) -> Result<Option<Time>, Stop> {
         let source = destination(context)?;
-        if !is_undo(context) || is_backed_up(context.cluster, survey, &source) {
+        if !is_undo(context) || has_current_backup(context.cluster, survey, &source) {
             if self.waiting_since.take().is_some() {
                 context.note(String::new());
             }
