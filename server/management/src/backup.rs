@@ -27,6 +27,7 @@ use quorate_types::codec::Codec;
 use quorate_types::{Bytes, Lock};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -120,6 +121,10 @@ pub struct BackupInfo {
     pub is_time_agreed: bool,
     /// The keyspaces that the user owns, and can restore. `None` for root. Only root sees the URLs.
     pub owned: Option<Vec<String>>,
+    /// For the ids of keyspaces that jobs have replaced: their last moments, in milliseconds since
+    /// 1970.
+    #[schemars(with = "BTreeMap<String, i64>")]
+    pub replaced: BTreeMap<u32, i64>,
 }
 
 pub(super) fn right(action: Action) -> Right {
@@ -190,11 +195,22 @@ async fn for_owner<T>(
     })
 }
 
+fn replaced(server: &Server, owned: Option<&[String]>) -> BTreeMap<u32, i64> {
+    let default = server.default_keyspace().keyspace.local_view();
+    let is_visible =
+        |names: &[String]| owned.is_none_or(|owned| names.iter().all(|name| owned.contains(name)));
+    let visible = quorate_archive::replacements(default.members())
+        .filter(|(_, job, _)| is_visible(&job.keyspaces));
+    visible.map(|(id, _, at_ms)| (id.0, at_ms)).collect()
+}
+
 fn info(server: &Server, owned: Option<&Owned>) -> Response {
+    let names = owned.map(Owned::names);
     let mut info = BackupInfo {
         unix_ms: server.handle.unix_ms(),
         is_time_agreed: server.handle.is_time_agreed(),
-        owned: owned.map(Owned::names),
+        replaced: replaced(server, names.as_deref()),
+        owned: names,
         ..BackupInfo::default()
     };
     if let Some(Settings { destination, keep_s, interval_s, .. }) = server.handle.backup_settings()

@@ -113,6 +113,12 @@ fn a_large_undo_comes_in_parts_or_by_a_switch_and_scripts_stay() {
         redis.check("LLEN cart:list", "3000");
         redis.check(&format!("EVALSHA {} 0", script.escape_ascii()), "7");
     }
+
+    // The old shards have no moment after the switch.
+    let run = |line: &str| quorate(&cluster.endpoints(), line).unwrap();
+    let old = run("backup status")["keyspaces"][0]["windows"][0]["until_unix_ms"].as_i64();
+    let switched = run("job list")["jobs"][0]["unchanged_ms"].as_i64();
+    assert!(old.is_some() && old <= switched, "{old:?}, {switched:?}");
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub use manifest::{ArchivedKeyspace, Manifest};
 pub use reader::Reader;
 pub use redis_shard::RedisShard;
 pub use replay::{Restored, unfinished_job};
-pub use restorer::{Candidates, CatalogAt, Fallback, Found, Restorer, Unrestorable};
+pub use restorer::{Candidates, CatalogAt, Fallback, Found, Restorer, Unrestorable, replacements};
 pub use segment::Part;
 pub use slices::SliceSink;
 pub use source::{MemoryLimits, ObjectError, ReadError, Source};

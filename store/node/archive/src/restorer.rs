@@ -19,6 +19,7 @@ use quorate_membership::{ClusterMetadata, Job, KeyspaceState, Phase, Task};
 use quorate_node::declaration::{DEFAULT_GROUP, Data, Declarations, Keyspace};
 use quorate_types::{GroupId, bug, reach};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// In all methods, a moment of `None` is the newest one.
 #[derive(Clone, Copy)]
@@ -76,6 +77,17 @@ impl From<ArchivedKeyspace> for Candidates {
 }
 
 impl<T> Found<T> {
+    /// The moment at which clients had this data. Replaced shards stay in the backup for a while
+    /// after they have stopped serving.
+    #[must_use]
+    pub fn served_ms(&self) -> i64 {
+        let ended_s = self.fallbacks.iter().rev().find_map(|fallback| match fallback {
+            Fallback::Replaced { ended_s } => Some(*ended_s),
+            Fallback::Unfinished { .. } | Fallback::Lost(_) => None,
+        });
+        ended_s.flatten().map_or(self.at_ms, |ended_s| self.at_ms.min(1000 * ended_s.cast_signed()))
+    }
+
     /// The declaration of this data in a new cluster, in place of `serving`. Replaced shards keep
     /// their level, because the new one may not hold all their keys.
     #[must_use]
@@ -101,6 +113,20 @@ fn replaced_by(job: &Job) -> Option<GroupId> {
         Task::Load(load) => load.into.as_ref().map(|(id, _)| *id),
         _ => None,
     }
+}
+
+/// The keyspaces that no longer serve, each with the last job that has changed or replaced its
+/// data, and the last moment before that in milliseconds since 1970.
+pub fn replacements(metadata: &ClusterMetadata) -> impl Iterator<Item = (GroupId, &Job, i64)> {
+    let last: BTreeMap<GroupId, &Job> =
+        metadata.jobs.values().filter_map(|job| Some((replaced_by(job)?, job))).collect();
+    let serves = |id: &GroupId| {
+        let entry = metadata.catalog.keyspaces.get(id);
+        entry.is_some_and(|entry| entry.state == KeyspaceState::Serving)
+    };
+    last.into_iter().filter(move |(id, _)| !serves(id)).map(|(id, job)| {
+        (id, job, job.progress.unchanged_ms.unwrap_or(1000 * job.advanced_s.cast_signed()))
+    })
 }
 
 impl CatalogAt {

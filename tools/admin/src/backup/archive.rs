@@ -455,7 +455,7 @@ impl<'a> Archive<'a> {
 
 /// What a restore lacks, because it has gone back from the requested moment.
 pub(super) fn losses(found: &Found<Content>) -> Vec<String> {
-    let since = format!("the changes since {}", show(found.at_ms));
+    let since = format!("the changes since {}", show(found.served_ms()));
     let describe = |fallback: &Fallback| match fallback {
         Fallback::Replaced { ended_s } => {
             let when = ended_s.map(|at_s| format!(" at about {}", show(1000 * at_s as i64)));
@@ -519,9 +519,10 @@ pub(super) fn unlisted(keyspace: &str) -> String {
 }
 
 fn alternatives(before: Option<i64>, after: Option<i64>) -> String {
-    let before = before.map_or("No earlier moment can be restored".to_owned(), |at_ms| {
-        format!("The last moment before it that can be restored is {}", show(at_ms))
-    });
+    let before = before
+        .map_or("No earlier moment of these shards can be restored".to_owned(), |at_ms| {
+            format!("The last moment before it that can be restored is {}", show(at_ms))
+        });
     before + &after.map(|at_ms| format!(". The next one is {}", show(at_ms))).unwrap_or_default()
 }
 

@@ -347,7 +347,8 @@ impl Args {
                 ));
             }
 
-            let Found { keyspace, at_ms, content, .. } = found;
+            let at_ms = found.served_ms();
+            let Found { keyspace, content, .. } = found;
             let then = catalog.and_then(|catalog| {
                 catalog.declarations.iter().find(|then| then.id == keyspace.declaration.id).cloned()
             });

@@ -80,17 +80,19 @@ impl Args {
         let mut text = String::new();
         let mut reports = Vec::new();
         for serving @ Keyspace { name, .. } in catalog.declarations.iter() {
-            let (keyspace, at_ms, losses, mut content) = match self
-                .read(&archive, &catalog, serving, wanted_ms)?
-            {
-                Some(found) => {
-                    (found.declaration(serving), Some(found.at_ms), losses(&found), found.content)
-                }
-                None => {
-                    let loss = "all keys, because the backup has no intact moment".to_owned();
-                    (serving.clone(), None, vec![loss], empty(serving.data)?)
-                }
-            };
+            let (keyspace, at_ms, losses, mut content) =
+                match self.read(&archive, &catalog, serving, wanted_ms)? {
+                    Some(found) => (
+                        found.declaration(serving),
+                        Some(found.served_ms()),
+                        losses(&found),
+                        found.content,
+                    ),
+                    None => {
+                        let loss = "all keys, because the backup has no intact moment".to_owned();
+                        (serving.clone(), None, vec![loss], empty(serving.data)?)
+                    }
+                };
 
             let mut report = content.report();
             report.incomplete |= !losses.is_empty();

@@ -10,6 +10,7 @@ use quorate_health::text::{bytes, time};
 use quorate_management::KeyspaceInfo;
 use quorate_types::GroupId;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// A backup is behind after this time. That leaves room for an election.
 const BEHIND_MS: i64 = 15_000;
@@ -81,6 +82,25 @@ fn late_keyspaces(context: &Context, archive: &mut Archive<'_>) -> Result<Vec<St
     Ok(problems)
 }
 
+/// The backup of replaced shards continues until they are purged, but without the writes of
+/// clients. So their moments end with the job.
+fn end_replaced(keyspaces: &mut [ArchivedKeyspace], replaced: &BTreeMap<u32, i64>) {
+    let lineages: Vec<(GroupId, GroupId)> =
+        keyspaces.iter().map(|keyspace| (keyspace.lineage, keyspace.declaration.id)).collect();
+
+    for ArchivedKeyspace { declaration, lineage, windows, .. } in keyspaces {
+        let has_successor =
+            lineages.iter().any(|(other, id)| other == lineage && *id > declaration.id);
+        let Some(&last_ms) = replaced.get(&declaration.id.0).filter(|_| has_successor) else {
+            continue;
+        };
+        windows.retain(|window| window.from_ms <= last_ms);
+        if let Some(window) = windows.last_mut() {
+            window.until_ms = window.until_ms.min(last_ms);
+        }
+    }
+}
+
 pub(super) fn print(
     context: &Context,
     archive: &Archive<'_>,
@@ -88,6 +108,7 @@ pub(super) fn print(
 ) -> Result<(), Failure> {
     let info = &archive.info;
     let mut keyspaces = archive.manifest.keyspaces().collect::<Vec<_>>();
+    end_replaced(&mut keyspaces, &info.replaced);
     keyspaces.sort_by(|left, right| left.declaration.name.cmp(&right.declaration.name));
     let lost: Vec<&String> =
         archive.manifest.shards.values().flat_map(|history| history.lost.values()).collect();
