@@ -158,6 +158,10 @@ impl Args {
 
         if report.loaded == 0 && !self.in_place {
             eprintln!("warning: no key was selected, so the new keyspace is empty");
+        } else if report.loaded == 0 && !self.missing {
+            eprintln!(
+                "warning: the backup has no selected key at that moment; --prefix takes no pattern"
+            );
         }
         let keys = counted(report.loaded as usize, "key", "keys");
         let place =
