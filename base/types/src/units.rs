@@ -69,8 +69,23 @@ fn scaled(number: &str, unit: u64) -> Option<u64> {
     (digits.checked_mul(unit.into())? / divisor).try_into().ok()
 }
 
+/// A number with separators, such as `1,234,567`.
+#[must_use]
+pub fn grouped(number: u64) -> String {
+    match number {
+        0..1000 => number.to_string(),
+        _ => format!("{},{:03}", grouped(number / 1000), number % 1000),
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn digits_are_grouped_by_three() {
+        let texts = [0, 999, 12_400, 1_000_007].map(super::grouped);
+        assert_eq!(texts, ["0", "999", "12,400", "1,000,007"]);
+    }
+
     #[test]
     fn sizes_have_the_units_of_redis_and_kubernetes() {
         for (text, expect) in [

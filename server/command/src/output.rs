@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use indicatif::{ProgressBar, ProgressStyle};
+pub use quorate_types::units::grouped;
 
 /// Bytes as readable text. Bytes that are not text are escaped.
 pub fn text(bytes: &[u8]) -> Cow<'_, str> {
@@ -16,19 +17,6 @@ pub fn text(bytes: &[u8]) -> Cow<'_, str> {
 /// `1 node`, `3 nodes`.
 pub fn counted(count: usize, one: &str, several: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { several })
-}
-
-/// `1,234,567`.
-pub fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (position, digit) in digits.chars().enumerate() {
-        if position > 0 && (digits.len() - position).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
 }
 
 /// Prints aligned columns. Those without any text are left out.
