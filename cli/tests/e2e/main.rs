@@ -33,6 +33,7 @@ mod production;
 mod redis_command;
 mod serve;
 mod sim;
+mod symptoms;
 mod teams;
 mod tls;
 mod transfers;

@@ -182,7 +182,12 @@ async fn connection(
             };
             match shaken {
                 Ok((stream, peer)) => (Either::Right(stream), peer),
-                Err(error) => return tracing::debug!(%error, "refused a connection"),
+                Err(error) => {
+                    if server.options.port != Port::Metrics {
+                        gate::record_failed_handshake(&server, &error);
+                    }
+                    return tracing::debug!(%error, "refused a connection");
+                }
             }
         }
     };

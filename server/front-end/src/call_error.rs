@@ -175,6 +175,7 @@ impl CallError {
         };
 
         Failure {
+            is_result: false,
             cause,
             effect: self.effect(),
             keys: self.0.key.iter().cloned().collect(),

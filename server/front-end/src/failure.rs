@@ -19,6 +19,8 @@ const QUOTE_LEN_MAX_BYTES: usize = 1024;
 pub(crate) struct Failure {
     pub cause: Cause,
     pub effect: Effect,
+    /// Whether working applications get it, too, such as "not found".
+    pub is_result: bool,
     /// The keys that the audit log names. For HTTP, it is the path.
     pub keys: Vec<Bytes>,
     /// The error as findings show it. It contains no keys or values.
@@ -78,6 +80,7 @@ impl Failure {
         Failure {
             cause: cause.into(),
             effect: Effect::None,
+            is_result: false,
             keys: Vec::new(),
             quote: text.into(),
             audit_text: text.into(),
@@ -98,7 +101,14 @@ impl Failure {
             ErrorCode::ResponseLost | ErrorCode::ResponseTooLarge => Effect::Applied,
             _ => Effect::None,
         };
-        Some(Failure { effect, ..Failure::refused(cause_of_http(code)?, code.title()) })
+        let is_result = matches!(
+            code,
+            ErrorCode::KeyNotFound
+                | ErrorCode::PlayerNotFound
+                | ErrorCode::ComparisonFailed
+                | ErrorCode::InProgress
+        );
+        Some(Failure { effect, is_result, ..Failure::refused(cause_of_http(code)?, code.title()) })
     }
 
     /// A Redis command that no shard has replied to.
@@ -110,6 +120,7 @@ impl Failure {
                 CommandFailure::Failed(failure) => failure.into(),
                 _ => Effect::None,
             },
+            is_result: false,
             keys: Vec::new(),
             audit_text: audited_code(ReplyCode::parse(quote.as_bytes())).into(),
             quote: quote.into(),
@@ -119,13 +130,16 @@ impl Failure {
     /// The error reply of a shard. A script can return any error.
     pub fn of_reply(error: &[u8], is_of_script: bool) -> Failure {
         let (cause, quote) = cause_of_reply(root_error(error), is_of_script);
+        let code = ReplyCode::parse(error);
         Failure {
             cause: cause.into(),
             // A script is not undone when it fails.
             effect: if is_of_script { Effect::Unknown } else { Effect::None },
+            // Clients load a script, or create a group, only after these errors.
+            is_result: matches!(code, Some(ReplyCode::NoScript | ReplyCode::BusyGroup)),
             keys: Vec::new(),
             quote,
-            audit_text: audited_code(ReplyCode::parse(error)).into(),
+            audit_text: audited_code(code).into(),
         }
     }
 

@@ -19,9 +19,14 @@
 
 use crate::access::Principal;
 use crate::failure::{Cause, Failure};
-use quorate_driver::{AuditEvent, AuditKind, CLIENT_SAMPLED_ONE_IN, Handle, Keyspace, audit_name};
+use quorate_driver::{
+    AuditEvent, AuditKind, CLIENT_SAMPLED_ONE_IN, Handle, Keyspace, UserMeter, audit_name,
+    is_error_counted,
+};
 use quorate_node::RefusalCause;
-use quorate_tls::ClientAddress;
+use quorate_tls::{ClientAddress, HandshakeError};
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A request that has ended.
@@ -31,10 +36,12 @@ pub(crate) struct Request<'a> {
     /// Its name in metrics.
     pub command: &'static str,
     /// The keyspace that it counts for. `None` if its client was not admitted, because an anonymous
-    /// client must not cause a finding. It is audited in any case.
+    /// client must not cause a finding about a keyspace. It is audited in any case.
     pub keyspace: Option<&'a Keyspace>,
     /// `None` if the node does not know it, as for a connection that it refuses.
     pub principal: Option<&'a Principal>,
+    /// The meter of its user, if the connection keeps that.
+    pub meter: Option<&'a UserMeter>,
     pub address: &'a Option<ClientAddress>,
     /// Its name in the audit log.
     pub action: &'a str,
@@ -64,10 +71,16 @@ impl<'a> Request<'a> {
             command,
             keyspace,
             principal: None,
+            meter: None,
             address: &None,
             action: command,
             keyspace_name: None,
         }
+    }
+
+    /// A wrong password counts for the user that it was meant for.
+    fn find_meter(&self) -> Arc<UserMeter> {
+        self.handle.meters().users.of(self.principal.and_then(Principal::claimed_name))
     }
 }
 
@@ -77,7 +90,15 @@ pub(crate) fn record(request: Request<'_>, outcome: Outcome<'_>) {
     match outcome {
         Outcome::Succeeded { is_read, count, took } => {
             let Some(keyspace) = request.keyspace else { return };
-            let is_sample = keyspace.count_successes(request.command, is_read, count, took);
+            let found;
+            let meter = if let Some(meter) = request.meter {
+                meter
+            } else {
+                found = request.find_meter();
+                &found
+            };
+
+            let is_sample = keyspace.count_successes(meter, request.command, is_read, count, took);
             if is_sample {
                 add_sample(request, keyspace, count);
             }
@@ -88,7 +109,22 @@ pub(crate) fn record(request: Request<'_>, outcome: Outcome<'_>) {
 
 /// Records a connection that was closed at once, because too many are open.
 pub(crate) fn record_refused_connection(handle: &Handle, keyspace: &Keyspace, quote: &'static str) {
-    record_connection(handle, keyspace, &Failure::refused(RefusalCause::Connections, quote));
+    record_connection(handle, None, keyspace, &Failure::refused(RefusalCause::Connections, quote));
+}
+
+/// Records a connection that has failed in its TLS handshake.
+pub(crate) fn record_failed_handshake(handle: &Handle, error: &HandshakeError) {
+    // Load balancers open a connection, and close it again.
+    let is_closed = |error: &io::Error| {
+        matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
+    };
+    if matches!(error, HandshakeError::Failed(error) if is_closed(error)) {
+        return;
+    }
+
+    let failure = Failure::refused(RefusalCause::Handshake, "");
+    let failure = Failure { quote: error.to_string().into(), ..failure };
+    record(Request::new(handle, "", None), Outcome::Failed(&failure));
 }
 
 /// Records a connection that was refused at its login, because its user has too many.
@@ -103,12 +139,16 @@ pub(crate) fn record_refused_user(handle: &Handle, name: &str) {
     let cause =
         if tenant.is_some() { RefusalCause::TrafficQuota } else { RefusalCause::Connections };
     let failure = Failure::refused(cause, "the user has its share of the connections");
-    record_connection(handle, home.as_ref().unwrap_or(&default), &failure);
+    record_connection(handle, Some(name), home.as_ref().unwrap_or(&default), &failure);
 }
 
-fn record_connection(handle: &Handle, keyspace: &Keyspace, failure: &Failure) {
+fn record_connection(handle: &Handle, user: Option<&str>, keyspace: &Keyspace, failure: &Failure) {
     handle.default_keyspace().responses().add_refused_connection();
-    record(Request::new(handle, "connect", Some(keyspace)), Outcome::Failed(failure));
+
+    let meter = handle.meters().users.of(user);
+    let request =
+        Request { meter: Some(&meter), ..Request::new(handle, "connect", Some(keyspace)) };
+    record(request, Outcome::Failed(failure));
 }
 
 #[cold]
@@ -119,7 +159,7 @@ fn add_sample(request: Request<'_>, keyspace: &Keyspace, count: usize) {
 }
 
 fn count_failed_login(request: Request<'_>) {
-    // Users belong to the default keyspace. Health does not see this count.
+    // Users belong to the default keyspace.
     let keyspace = request.handle.default_keyspace();
     keyspace.responses().add_failed_login();
 
@@ -136,7 +176,38 @@ fn is_logged(count: u64) -> bool {
     count.is_power_of_two()
 }
 
+/// Why a request has failed, as its user sees it. `None` if it is no request for data, so that its
+/// success would not count either.
+fn cause_for_user(request: Request<'_>, failure: &Failure) -> Option<RefusalCause> {
+    let is_anonymous = request.principal.and_then(Principal::name).is_none();
+    match failure.cause {
+        Cause::LoginFailed => Some(RefusalCause::Login),
+        Cause::Denied if is_anonymous => Some(RefusalCause::Login),
+        Cause::Denied => (!request.command.is_empty()).then_some(RefusalCause::Client),
+        Cause::Other(cause) => {
+            (request.keyspace.is_some() || cause.is_before_login()).then_some(cause)
+        }
+    }
+}
+
+fn count_for_user(request: Request<'_>, failure: &Failure) {
+    let cause = cause_for_user(request, failure).filter(|cause| is_error_counted(*cause));
+    let Some(cause) = cause else { return };
+
+    let found = request.find_meter();
+    let meter = request.meter.unwrap_or(&found);
+    if failure.is_result {
+        meter.succeeded(None, 1);
+    } else {
+        meter.failed(cause, request.command, &failure.quote);
+    }
+    if request.keyspace.is_none() {
+        request.handle.default_keyspace().count_rejection(cause);
+    }
+}
+
 fn record_failure(request: Request<'_>, failure: &Failure) {
+    count_for_user(request, failure);
     if failure.cause == Cause::LoginFailed {
         count_failed_login(request);
     } else if let Some(keyspace) = request.keyspace {

@@ -5,9 +5,10 @@ use crate::finding::{Finding, Kind, Severity};
 use crate::health::{Health, KeyspaceHealth, NodeHealth, NodeState, ShardHealth};
 use crate::keyspace::{Keyspace, Shard};
 use crate::rules;
-use crate::status::NodeStatus;
-use crate::text::{counted, list};
+use crate::status::{NodeStatus, Traffic};
+use crate::text::{counted, latency, list, percent};
 use crate::tolerance::tolerance;
+use crate::user::User;
 use std::cmp::Reverse;
 
 /// The health of a cluster, from the statuses of any of its nodes. The newest status of each node
@@ -16,19 +17,37 @@ use std::cmp::Reverse;
 #[must_use]
 pub fn assess(statuses: &[NodeStatus], unreached: &[Unreached]) -> Health {
     let Some(cluster) = Cluster::new(statuses, unreached) else {
-        return summarized(0, vec![rules::nobody_responds(unreached)], Vec::new(), Vec::new());
+        let finding = rules::nobody_responds(unreached);
+        return Health {
+            severity: Some(finding.severity),
+            summary: finding.problem.clone(),
+            findings: vec![finding],
+            ..Health::default()
+        };
     };
     let keyspaces = Keyspace::all(&cluster);
     let findings = sorted_findings(&cluster, &keyspaces);
-    let nodes =
+    let nodes: Vec<NodeHealth> =
         cluster.members.values().map(|member| of_node(member, &keyspaces, &findings)).collect();
     let keyspaces = keyspaces
         .iter()
         .map(|keyspace| of_keyspace(&cluster, &keyspaces, keyspace, &findings))
         .collect();
+
+    let users = User::all(&cluster);
+    let findings = nested(&cluster, findings);
+    let problems: Vec<&Finding> =
+        findings.iter().filter(|finding| finding.severity > Severity::Note).collect();
+    let sentences = [Some(measurement(&nodes, &users)), worst(&problems)];
     Health {
+        unix_s: cluster.unix_s,
+        severity: problems.first().map(|finding| finding.severity),
+        summary: Vec::from_iter(sentences.into_iter().flatten()).join(" "),
+        users: users.iter().map(|user| user.health(&cluster)).collect(),
+        findings,
+        nodes,
+        keyspaces,
         events: crate::events::merged(&cluster),
-        ..summarized(cluster.unix_s, nested(&cluster, findings), nodes, keyspaces)
     }
 }
 
@@ -85,14 +104,25 @@ fn onset(cluster: &Cluster<'_>, finding: &Finding) -> Option<u64> {
     same.map(|onset| onset.unix_s).min()
 }
 
-fn summarized(
-    unix_s: u64,
-    findings: Vec<Finding>,
-    nodes: Vec<NodeHealth>,
-    keyspaces: Vec<KeyspaceHealth>,
-) -> Health {
-    let problems: Vec<&Finding> =
-        findings.iter().filter(|finding| finding.severity > Severity::Note).collect();
+/// What the nodes have measured. It claims nothing that they have not.
+fn measurement(nodes: &[NodeHealth], users: &[User<'_>]) -> String {
+    let up = nodes.iter().filter(|node| node.state == NodeState::Up && node.responds).count();
+    let members = format!("{up} of {} up.", counted(nodes.len(), "node"));
+
+    let minutes: Vec<Traffic> = users.iter().map(User::last_minute).collect();
+    let Traffic { requests, failures, latencies, .. } = Traffic::of_nodes(&minutes);
+    if requests == 0 {
+        return format!("{members} Last minute: no requests.");
+    }
+
+    let succeeded = percent(requests - failures, requests);
+    let p99 = latencies.percentile_us(99).map(|us| format!(", p99 {}", latency(us)));
+    let requests = counted(requests, "request");
+    format!("{members} Last minute: {requests}, {succeeded} succeeded{}.", p99.unwrap_or_default())
+}
+
+/// The first problem, and the number of the others.
+fn worst(problems: &[&Finding]) -> Option<String> {
     // A missing node alone does not show that clients get errors.
     let stops_writes = |finding: &Finding| {
         finding.kind == Kind::NodeDown
@@ -103,16 +133,14 @@ fn summarized(
         true => format!("Requests to {} fail. {}", list(&first.affects), first.problem),
         false => first.problem.clone(),
     };
-    let summary = match problems[..] {
-        [] => "Everything works.".to_owned(),
+    Some(match problems {
+        [] => return None,
         [only] => said(only),
         [first, _] => format!("{} There is 1 more problem.", said(first)),
         [first, ..] => {
             format!("{} There are {}.", said(first), counted(problems.len() - 1, "more problem"))
         }
-    };
-    let severity = problems.first().map(|finding| finding.severity);
-    Health { unix_s, severity, summary, findings, nodes, keyspaces, events: Vec::new() }
+    })
 }
 
 fn of_node(member: &Member<'_>, keyspaces: &[Keyspace<'_>], findings: &[Finding]) -> NodeHealth {

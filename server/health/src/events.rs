@@ -27,8 +27,7 @@ pub fn add(events: &mut Vec<Event>, new: Event) {
 
 pub fn of_finding(unix_s: u64, kind: EventKind, finding: &Finding) -> Event {
     let of = &finding.subject;
-    let subject =
-        [&of.node, &of.peer, &of.keyspace, &of.region].into_iter().flatten().map(String::as_str);
+    let subject = of.parts().into_iter().flatten().map(String::as_str);
     let topic = std::iter::once(finding.kind.name()).chain(subject).collect::<Vec<_>>().join(" ");
     let text = if kind == EventKind::Problem {
         finding.problem.clone()

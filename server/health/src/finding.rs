@@ -85,7 +85,8 @@ quorate_types::named! {
         BackupForked = "backup-forked",
         BackupGap = "backup-gap",
         RequestsFail = "requests-fail",
-        ClientErrors = "client-errors",
+        RequestsSlow = "requests-slow",
+        RequestsStopped = "requests-stopped",
     }
 }
 
@@ -102,6 +103,8 @@ pub struct Subject {
     pub keyspace: Option<String>,
     pub shards: Vec<u32>,
     pub region: Option<String>,
+    /// `None` if the finding is about no user, or about several.
+    pub user: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -124,16 +127,21 @@ pub struct Finding {
     pub fix: String,
     /// Its section in the manual, such as `reference/findings.md#disk-full`.
     pub guide: String,
+    /// For a symptom: what may cause it, in one sentence each.
+    pub causes: Vec<String>,
     /// The findings that it causes. They end with it, and raise no alerts of their own.
     pub effects: Vec<Finding>,
 }
 
 impl Subject {
+    pub(crate) fn parts(&self) -> [&Option<String>; 5] {
+        [&self.node, &self.peer, &self.keyspace, &self.region, &self.user]
+    }
+
     /// Whether both can describe the same thing. A node that sees only a part of a finding names a
     /// narrower subject.
     pub(crate) fn overlaps(&self, other: &Subject) -> bool {
-        let [own, other] = [self, other]
-            .map(|subject| [&subject.node, &subject.peer, &subject.keyspace, &subject.region]);
+        let [own, other] = [self, other].map(Subject::parts);
         own.iter()
             .zip(&other)
             .all(|(left, right)| left.is_none() || right.is_none() || left == right)
@@ -149,6 +157,7 @@ impl Finding {
             problem,
             since_unix_s: None,
             key: None,
+            causes: Vec::new(),
             effects: Vec::new(),
             affects: Vec::new(),
             impact: String::new(),
@@ -164,6 +173,11 @@ impl Finding {
 
     pub(crate) fn peer(mut self, name: &str) -> Finding {
         self.subject.peer = Some(name.to_owned());
+        self
+    }
+
+    pub(crate) fn user(mut self, name: Option<&str>) -> Finding {
+        self.subject.user = name.map(str::to_owned);
         self
     }
 

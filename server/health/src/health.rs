@@ -1,21 +1,23 @@
 //! The state of a whole cluster, as every tool shows it.
 
 use crate::finding::{Finding, Severity};
-use crate::status::{Event, Restorable};
+use crate::status::{Event, Restorable, Traffic};
 use quorate_node::declaration::Level;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The body of `GET /v1/health`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
     /// The time of the newest status, in seconds.
     pub unix_s: u64,
     /// The highest severity of a finding. `None` if there is no finding above a note.
     pub severity: Option<Severity>,
-    /// One sentence for a heading.
+    /// The heading: the nodes that are up, the requests of the last minute, and the first problem.
     pub summary: String,
+    /// The users that have sent requests in the last hour, sorted by name.
+    pub users: Vec<UserHealth>,
     /// Most severe first, and causes before their consequences.
     pub findings: Vec<Finding>,
     /// All members, sorted by name.
@@ -30,6 +32,47 @@ impl Health {
     /// The findings, each followed by its effects.
     pub fn with_effects(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().flat_map(|finding| std::iter::once(finding).chain(&finding.effects))
+    }
+}
+
+/// What the clients of one user get from all nodes.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct UserHealth {
+    /// `None` for the clients without a login.
+    pub name: Option<String>,
+    /// The last minute.
+    pub recent: TrafficSummary,
+    /// The last hour, without the seconds in which it was slow. `None` for a new user.
+    pub usual: Option<TrafficSummary>,
+    /// Since when most of its requests fail.
+    pub failing_since_unix_s: Option<u64>,
+    /// Since when they take much longer than usual.
+    pub slow_since_unix_s: Option<u64>,
+    /// Since when it sends none, after a steady load.
+    pub silent_since_unix_s: Option<u64>,
+}
+
+/// The requests of some period. Refused connections, handshakes and logins count as failures.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct TrafficSummary {
+    pub period_s: u64,
+    /// Including the failures.
+    pub requests: u64,
+    pub failures: u64,
+    /// Of the successful requests, except those that wait on purpose. Each is at most 25 % too high.
+    pub p50_us: Option<u64>,
+    pub p99_us: Option<u64>,
+}
+
+impl TrafficSummary {
+    pub(crate) fn of(traffic: &Traffic) -> TrafficSummary {
+        TrafficSummary {
+            period_s: traffic.period_s,
+            requests: traffic.requests,
+            failures: traffic.failures,
+            p50_us: traffic.latencies.percentile_us(50),
+            p99_us: traffic.latencies.percentile_us(99),
+        }
     }
 }
 

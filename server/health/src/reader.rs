@@ -35,6 +35,12 @@ impl Reader {
                 let mut view = of_keyspaces(status, keyspaces);
                 view.busiest_clients = own.cloned().collect();
 
+                let is_own = |name: &Option<String>| user.is_some() && name == user;
+                view.users =
+                    status.users.iter().filter(|report| is_own(&report.name)).cloned().collect();
+                view.onsets
+                    .retain(|onset| onset.subject.user.is_none() || is_own(&onset.subject.user));
+
                 let all = view.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.connections);
                 for others in all.filter(|connections| connections.user != *user) {
                     others.user = None;

@@ -4,8 +4,8 @@
 //! last ten seconds. Fields that another release does not send get their defaults.
 
 use crate::finding::Subject;
-pub use quorate_node::RefusalCause;
 use quorate_node::declaration::{Keyspace, Level};
+pub use quorate_node::{Latencies, RefusalCause};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -78,6 +78,94 @@ pub struct NodeStatus {
     pub slow_requests: Vec<SlowRequest>,
     /// Estimated from samples of the recent requests.
     pub busiest_clients: Vec<ClientLoad>,
+    /// The users that have sent requests to this node in the last hour, sorted by name.
+    pub users: Vec<UserStatus>,
+}
+
+/// What the clients of one user get from a node.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "UserRequests")]
+pub struct UserStatus {
+    /// `None` for the clients without a login. A wrong password counts for the user that it names.
+    pub name: Option<String>,
+    pub last_minute: Traffic,
+    /// The last hour, without the seconds in which the user was slow.
+    pub usual: Traffic,
+    /// The number of its recent successful requests.
+    pub succeeded: u64,
+    /// One for each cause of its recent errors.
+    pub errors: Vec<ErrorSeries>,
+    pub slowdown: Option<Slowdown>,
+    /// `None` if no request has succeeded.
+    pub silence: Option<Silence>,
+}
+
+/// The requests of some period. Refused connections, handshakes and logins count as failures.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Traffic {
+    pub period_s: u64,
+    /// Including the failures.
+    pub requests: u64,
+    pub failures: u64,
+    /// Of the successful requests, except those that wait on purpose.
+    pub latencies: Latencies,
+}
+
+impl Traffic {
+    /// Adds the period that follows.
+    pub(crate) fn append(&mut self, next: &Traffic) {
+        self.period_s += next.period_s;
+        self.requests += next.requests;
+        self.failures += next.failures;
+        self.latencies.merge(&next.latencies);
+    }
+
+    /// The sum of periods that end at the same time.
+    pub(crate) fn of_nodes<'a>(all: impl IntoIterator<Item = &'a Traffic>) -> Traffic {
+        let mut sum = Traffic::default();
+        for traffic in all {
+            let period_s = sum.period_s.max(traffic.period_s);
+            sum.append(traffic);
+            sum.period_s = period_s;
+        }
+        sum
+    }
+}
+
+/// Errors with one cause, without a pause of ten seconds between them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ErrorSeries {
+    pub cause: RefusalCause,
+    /// One of the newest errors with its command, without keys and values.
+    pub error: String,
+    pub requests: u64,
+    /// The part of those that is recent.
+    pub recent: u64,
+    pub began_s_ago: u64,
+    /// From the first error to the last one.
+    pub lasted_s: u64,
+}
+
+/// A period in which the latency of a user has stayed far above its usual one.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Slowdown {
+    pub began_s_ago: u64,
+    /// From its first request to the last one.
+    pub lasted_s: u64,
+    pub requests: u64,
+    /// The 90th percentiles of the last seconds, and of the usual requests.
+    pub latency_us: u64,
+    pub usual_us: u64,
+}
+
+/// The time since the last successful request of a user.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Silence {
+    pub lasted_s: u64,
+    /// The longest time between two successful requests in the last hour.
+    pub longest_pause_s: u64,
 }
 
 /// A request that took long.

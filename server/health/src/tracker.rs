@@ -12,6 +12,7 @@ use crate::status::{
     ClientLoad, ClientName, Event, EventKind, KeyLoad, KeyspaceStatus, NodeStatus, Onset,
     RefusalCause, RefusalStatus,
 };
+use crate::user_history::{UserCounters, UserHistories};
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 
@@ -35,6 +36,8 @@ pub struct Counters {
     pub keyspaces: Vec<KeyspaceCounters>,
     /// The requests of each client since the last observation.
     pub clients: Vec<(ClientName, u64)>,
+    /// The users that had requests since the last observation.
+    pub users: Vec<UserCounters>,
     /// The TCP segments that the machine has sent, and those that it has sent again.
     pub segments: u64,
     pub retransmitted: u64,
@@ -85,6 +88,7 @@ pub struct Tracker {
     events: Vec<Event>,
     last_minute: LastMinute,
     growth: Growth,
+    users: UserHistories,
 }
 
 /// The name, the id and the number of shards of a keyspace.
@@ -121,7 +125,8 @@ impl Tracker {
 
     /// Records the current state, and [completes](Tracker::complete) its status. Returns how the
     /// findings have changed that this node can see by itself.
-    pub fn observe(&mut self, status: &mut NodeStatus, counters: Counters) -> Vec<Change> {
+    pub fn observe(&mut self, status: &mut NodeStatus, mut counters: Counters) -> Vec<Change> {
+        self.users.observe(status.uptime_ms / 1000, take(&mut counters.users));
         self.record(status, counters);
         self.record_rejoins(status);
         self.growth.observe(status);
@@ -252,6 +257,7 @@ impl Tracker {
             * last.counters.retransmitted.saturating_sub(first.counters.retransmitted)
             / segments;
         status.busiest_clients = self.busiest_clients(period_ms);
+        status.users = self.users.statuses(last.uptime_ms / 1000);
 
         // Jobs are facts of the catalog.
         status.events.retain(|event| event.kind == EventKind::Job);
@@ -443,5 +449,9 @@ impl Tracker {
 
 fn is_same(one: &Finding, other: &Finding) -> bool {
     let is_same_link = one.subject.peer == other.subject.peer;
-    one.kind == other.kind && is_same_link && one.subject.overlaps(&other.subject)
+    // The errors of a user and the refusals in a keyspace are two findings of one kind.
+    let is_same_source = one.kind != Kind::RequestsFail
+        || one.subject.user == other.subject.user
+            && one.subject.keyspace.is_some() == other.subject.keyspace.is_some();
+    one.kind == other.kind && is_same_link && is_same_source && one.subject.overlaps(&other.subject)
 }

@@ -71,6 +71,7 @@ pub fn not_found() -> MethodRouter {
 fn page_of(action: Action, description: fn() -> Bytes) -> MethodRouter {
     match action {
         Action::GetHealth => page(Right::Observer, status::health),
+        Action::GetHealthHistory => page(Right::Observer, console::trend),
         Action::GetStatus => page(Right::Observer, status::own),
         Action::ListStatuses => page(Right::Observer, status::all),
         // `console::stream` takes the `GET` requests of authenticated clients before they get here.

@@ -220,7 +220,9 @@ async fn open<S: Store>(
         return Ok(Box::pin(Box::new(Connection::new(stream, store, client, state)).serve()));
     };
     connected.holder.charge_tls();
-    let Accepted { stream, peer } = acceptor.accept(stream, HANDSHAKE_TIMEOUT).await?;
+    let accepted = acceptor.accept(stream, HANDSHAKE_TIMEOUT).await;
+    let Accepted { stream, peer } =
+        accepted.inspect_err(|error| store.on_failed_handshake(error))?;
     stream.get_ref().0.acknowledge();
     client.certificate_name =
         peer.and_then(|peer| peer.common_name).filter(|name| !name.is_empty());

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_redis_data::pubsub::{Broker, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::{Command, Request, Response};
 use quorate_resp::Reply;
-use quorate_tls::ClientAddress;
+use quorate_tls::{ClientAddress, HandshakeError};
 use quorate_types::{GroupId, RequestFailure};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -90,6 +90,9 @@ pub trait Store: Clone + Send + Sync + 'static {
 
     /// A connection was refused, because too many are open.
     fn on_too_many_clients(&self) {}
+
+    /// A connection has ended in its TLS handshake.
+    fn on_failed_handshake(&self, _error: &HandshakeError) {}
 
     /// Reads the subscriptions on all nodes.
     fn broker<T>(&self, read: impl FnOnce(&Broker) -> T) -> T;

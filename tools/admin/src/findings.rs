@@ -26,6 +26,7 @@ pub(crate) fn paragraphs(health: &Health, details_max: usize) -> Vec<String> {
             ("since", &since),
             ("keyspaces", &finding.affects.join(", ")),
             ("impact", &finding.impact),
+            ("causes", &finding.causes.join("\n")),
             ("effects", &effects.join("\n")),
             ("fix", &finding.fix),
             ("guide", &format!("docs/{}", finding.guide)),

@@ -7,9 +7,10 @@ use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, grouped, print_columns, print_json};
 use quorate_health::status::{ClientLoad, Event, EventKind, LookupStatus, NodeStatus, SlowRequest};
-use quorate_health::text::{bytes, time};
+use quorate_health::text::{bytes, latency, percent, time};
 use quorate_health::{
-    Health, KeyspaceHealth, NodeHealth, NodeState, Severity, StopObstacle, stop_obstacle,
+    Health, KeyspaceHealth, NodeHealth, NodeState, Severity, StopObstacle, TrafficSummary,
+    UserHealth, stop_obstacle,
 };
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -34,9 +35,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
   quorate status --may-stop n2
   quorate status --json | jq -r '.findings[].problem'
 
-The command prints a summary, the findings, and tables of the nodes and keyspaces. One endpoint is enough, and it needs no majority. Each node has 2 s to respond, or --timeout.
+The command prints what clients got in the last minute, a row for each user, the findings, and tables of the nodes and keyspaces. One endpoint is enough, and it needs no majority. Each node has 2 s to respond, or --timeout.
 
-SHARDS and LEADS count the shards that a node keeps and leads; a keyspace that is not sharded counts as one. LAG is the number of log entries or updates that replicas have lacked for several seconds. KEYS and DATA count each current key and value once. DISK is the size of a node's tables.
+The figures of a user in parentheses are those of its last hour. Refused connections, handshakes and logins count as errors. SHARDS and LEADS count the shards that a node keeps and leads; a keyspace that is not sharded counts as one. LAG is the number of log entries or updates that replicas have lacked for several seconds. KEYS and DATA count each current key and value once. DISK is the size of a node's tables.
 
 Exits with 0 if clients are served, even with warnings, with 1 if a finding is critical, and with 3 if no node has said how the cluster is. `quorate status --check` also fails on warnings.")]
 pub struct Args {
@@ -134,6 +135,10 @@ async fn wait_to_stop(connection: &ConnectionArgs, name: &str) -> Result<(), Fai
 
 fn print(survey: &Survey) {
     println!("{}", survey.health.summary);
+    if !survey.health.users.is_empty() {
+        println!();
+        print_columns(&user_rows(&survey.health));
+    }
     findings::paragraphs(&survey.health, DETAILS_MAX)
         .iter()
         .for_each(|paragraph| println!("{paragraph}"));
@@ -310,6 +315,45 @@ fn omission(keyspace: &KeyspaceHealth) -> Option<String> {
 
 fn or_dash(value: Option<String>) -> String {
     value.unwrap_or_else(|| "-".to_owned())
+}
+
+/// One row for each user: its last minute, and in parentheses its last hour.
+fn user_rows(health: &Health) -> Vec<[String; 6]> {
+    type Figure = fn(&TrafficSummary) -> Option<String>;
+    let rate: Figure = |traffic| match traffic.requests * 10 / traffic.period_s.max(1) {
+        0 if traffic.requests > 0 => Some("<0.1".to_owned()),
+        tenths @ 1..100 => Some(format!("{}.{}", tenths / 10, tenths % 10)),
+        tenths => Some(grouped(tenths / 10)),
+    };
+    let errors: Figure =
+        |traffic| (traffic.requests > 0).then(|| percent(traffic.failures, traffic.requests));
+    let p50: Figure = |traffic| traffic.p50_us.map(latency);
+    let p99: Figure = |traffic| traffic.p99_us.map(latency);
+
+    let row = |user: &UserHealth| {
+        let compared = |figure: Figure| {
+            let usual = user.usual.as_ref().and_then(figure).map(|usual| format!(" ({usual})"));
+            or_dash(figure(&user.recent)) + &usual.unwrap_or_default()
+        };
+        let name = user.name.as_deref().unwrap_or("(no login)").replace(char::is_control, "?");
+        let [rate, errors, p50, p99] = [rate, errors, p50, p99].map(compared);
+        [name, rate, errors, p50, p99, symptoms(user, health.unix_s)]
+    };
+    let header = ["USER", "REQUESTS/S (USUAL)", "ERRORS", "P50", "P99", ""].map(str::to_owned);
+    std::iter::once(header).chain(health.users.iter().map(row)).collect()
+}
+
+/// Such as `slow for 3 minutes`.
+fn symptoms(user: &UserHealth, now_s: u64) -> String {
+    let all = [
+        ("failing", user.failing_since_unix_s),
+        ("slow", user.slow_since_unix_s),
+        ("silent", user.silent_since_unix_s),
+    ];
+    let text = |(state, since_s): (&str, Option<u64>)| {
+        Some(format!("{state} for {}", time(now_s.saturating_sub(since_s?) * 1000)))
+    };
+    Vec::from_iter(all.into_iter().filter_map(text)).join(", ")
 }
 
 /// One row for each member. The column for regions is empty if no member has one.

@@ -390,13 +390,16 @@ mod tests {
             let connection = Options::parse_from(["status"]).connection;
             let survey =
                 Survey::new(vec![endpoint], Vec::new()).with_redis_ports(&connection).await;
-            assert!(survey.health.summary.starts_with(expect), "{}", survey.health.summary);
+            let problems =
+                Vec::from_iter(survey.health.findings.iter().map(|finding| &finding.problem));
+            assert_eq!(problems.is_empty(), expect.is_empty(), "{problems:?}");
+            assert!(problems.iter().all(|problem| problem.starts_with(expect)), "{problems:?}");
         };
         let open = TcpListener::bind("127.0.0.1:0").unwrap();
-        check("127.0.0.1:2379", &open.local_addr().unwrap().to_string(), "Everything works").await;
+        check("127.0.0.1:2379", &open.local_addr().unwrap().to_string(), "").await;
         check("127.0.0.1:2379", "127.0.0.1:1", "n1 runs, but its Redis port cannot be reached")
             .await;
-        check("10.0.0.1:2379", "127.0.0.1:1", "Everything works").await;
+        check("10.0.0.1:2379", "127.0.0.1:1", "").await;
     }
 
     #[test]

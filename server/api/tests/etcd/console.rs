@@ -22,7 +22,7 @@ async fn a_browser_gets_a_page_and_a_stream_of_states() {
     socket.write_all(b"GET /v1/overview/stream HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let mut lines = BufReader::new(socket).lines();
     let mut newest = overview;
-    while newest["health"]["summary"] != "Everything works." {
+    while !newest["health"]["severity"].is_null() {
         let line = lines.next_line().await.unwrap().expect("the stream does not end");
         if let Some(event) = line.strip_prefix("data: ") {
             newest = serde_json::from_str(event).unwrap();
@@ -31,6 +31,7 @@ async fn a_browser_gets_a_page_and_a_stream_of_states() {
     assert_eq!(newest["health"]["keyspaces"][0]["keys"], 1, "{newest}");
     assert_eq!(newest["nodes"][0]["version"], env!("CARGO_PKG_VERSION"), "{newest}");
     assert_eq!(newest["timeline"]["nodes"][0]["name"], "embedded", "{newest}");
+    assert_eq!(http_get(fixture.front.address, "/v1/health/history?period=week").await.0, 400);
     fixture.close().await;
 }
 

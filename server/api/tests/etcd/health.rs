@@ -94,7 +94,7 @@ async fn a_pause_of_redis_clients_is_a_finding() {
     node.handle().pubsub().set_pause(Pause { left_ms: 3_600_000, only_writes: true }).await;
     let health = until(front.address, "/v1/health", is_paused).await;
     assert!(
-        health.summary.starts_with("CLIENT PAUSE holds back Redis writes on embedded"),
+        health.summary.contains("CLIENT PAUSE holds back Redis writes on embedded"),
         "{health:?}"
     );
     node.handle().pubsub().set_pause(Pause::default()).await;

@@ -36,6 +36,7 @@ use quorate_redis_server::{
 };
 use quorate_resp::Reply;
 use quorate_tls::ClientListener;
+use quorate_tls::HandshakeError;
 use quorate_types::{Bytes, GroupId, NodeId, ShardSet};
 use quorate_types::{Lock, RequestFailure};
 use std::collections::BTreeMap;
@@ -372,6 +373,10 @@ impl Store for RedisStore {
     fn on_too_many_clients(&self) {
         let quote = "ERR max number of clients reached";
         outcome::record_refused_connection(&self.inner.handle, &self.shown(0), quote);
+    }
+
+    fn on_failed_handshake(&self, error: &HandshakeError) {
+        outcome::record_failed_handshake(&self.inner.handle, error);
     }
 
     fn broker<T>(&self, read: impl FnOnce(&Broker) -> T) -> T {

@@ -37,6 +37,7 @@ use quorate_http::{ErrorCode, Route, Routes, json_error, method_not_allowed};
 use quorate_kv::{Need, User};
 use quorate_node::RefusalCause;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
+use quorate_tls::HandshakeError;
 use quorate_types::Bytes;
 use std::fmt::Debug;
 use std::pin::Pin;
@@ -209,6 +210,7 @@ impl Arrival {
             command: head.command.unwrap_or_default(),
             keyspace: keyspace.filter(|_| head.command.is_some()),
             principal: Some(self.principal().unwrap_or(&anonymous)),
+            meter: None,
             address: &self.server.client_address,
             action: head.method.as_str(),
             keyspace_name: head.keyspace_name.as_ref().map(HeaderValue::as_bytes),
@@ -234,6 +236,11 @@ impl Arrival {
 pub fn record_refused_connection(server: &Server) {
     let default = &server.default_keyspace().keyspace;
     outcome::record_refused_connection(&server.handle, default, "the connection was closed");
+}
+
+/// Records a connection to that port whose TLS handshake has failed.
+pub fn record_failed_handshake(server: &Server, error: &HandshakeError) {
+    outcome::record_failed_handshake(&server.handle, error);
 }
 
 impl Caller {

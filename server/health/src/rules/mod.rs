@@ -11,10 +11,12 @@ mod replication;
 mod resources;
 mod settings;
 mod stability;
+mod symptoms;
 mod workload;
 
 use crate::cluster::Cluster;
 use crate::finding::{Finding, Kind, Severity};
+use crate::health::NodeState;
 use crate::keyspace::{Keyspace, Shard};
 pub use backups::restorable;
 pub use members::nobody_responds;
@@ -26,10 +28,13 @@ const RECOVER: &str = "quorate snapshot save default.db --keyspace default    # 
 const RECOVER_SHARDS: &str =
     "quorate member recover NAME... --dry-run    # if these nodes have lost their disks";
 
+/// A restart or an election can affect the recent requests for this long.
+const RECENT_S: u64 = 20;
+
 type Rule = fn(&Cluster<'_>, &[Keyspace<'_>], &mut Vec<Finding>);
 
-/// The last rule looks at the findings of the others.
-const RULES: [Rule; 12] = [
+/// The last two rules look at the findings of the others.
+const RULES: [Rule; 13] = [
     members::check,
     network::check,
     stability::check,
@@ -42,6 +47,7 @@ const RULES: [Rule; 12] = [
     settings::check,
     backups::check,
     refusals::check,
+    symptoms::check,
 ];
 
 pub fn all(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Vec<Finding> {
@@ -89,6 +95,13 @@ pub fn means_errors(finding: &Finding) -> bool {
 
 fn names<'a>(keyspaces: &[Keyspace<'a>], has: impl Fn(&Keyspace<'a>) -> bool) -> Vec<&'a str> {
     keyspaces.iter().filter(|keyspace| has(keyspace)).map(|keyspace| keyspace.name).collect()
+}
+
+fn had_restart(cluster: &Cluster<'_>) -> bool {
+    let has_stopped = cluster
+        .in_state(NodeState::Restarting)
+        .any(|(_, member)| member.silent_ms < RECENT_S * 1000);
+    has_stopped || cluster.statuses.iter().any(|(_, status)| status.uptime_ms < RECENT_S * 1000)
 }
 
 fn warning_if(is_urgent: bool) -> Severity {

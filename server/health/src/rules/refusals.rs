@@ -1,9 +1,8 @@
 //! Refused requests that no other finding explains. This rule keeps the crate's invariant.
 
-use super::critical_if;
+use super::{RECENT_S, critical_if, had_restart};
 use crate::cluster::Cluster;
 use crate::finding::{Finding, Kind, Severity};
-use crate::health::NodeState;
 use crate::keyspace::Keyspace;
 use crate::status::{RefusalCause, RefusalStatus};
 use crate::text::{counted, list};
@@ -11,8 +10,6 @@ use std::collections::BTreeSet;
 
 /// A restart or a failure interrupts requests in at most this many seconds.
 const INTERRUPTION_S: u64 = 3;
-/// Such an interruption can be among the recent refusals for this long.
-const RECENT_S: u64 = 20;
 
 pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Finding>) {
     let found: Vec<Finding> =
@@ -31,46 +28,6 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
                 .fix("quorate keyspace list", "as root: also shows deleted keyspaces"),
         );
     }
-    out.extend(keyspaces.iter().filter_map(of_clients));
-}
-
-/// Errors that only the clients can avoid, if they last.
-fn of_clients(keyspace: &Keyspace<'_>) -> Option<Finding> {
-    let all = || {
-        keyspace
-            .reports
-            .iter()
-            .flat_map(|(_, report)| &report.refusals)
-            .filter(|refusals| refusals.cause.is_of_client())
-    };
-    let main = all()
-        .filter(|refusals| refusals.seconds > INTERRUPTION_S)
-        .max_by_key(|refusals| refusals.requests)?;
-    let requests = counted(
-        all()
-            .filter(|refusals| refusals.cause == main.cause)
-            .map(|refusals| refusals.requests)
-            .sum::<u64>(),
-        "request",
-    );
-    let finding = |target: &str| {
-        let problem = format!(
-            "In the last seconds, {requests}{target} failed, because {}: `{}`.",
-            main.cause.text(),
-            main.error
-        );
-        Finding::new(Kind::ClientErrors, Severity::Note, problem)
-            .impact("Only these clients get errors.")
-    };
-    Some(match main.cause {
-        RefusalCause::NoKeyspace => finding("").fix(
-            "quorate keyspace list",
-            "also shows deleted keyspaces: restore it, or stop its clients",
-        ),
-        _ => finding(&format!(" to {}", keyspace.name))
-            .keyspace(keyspace.name)
-            .fix("curl -s http://NODE:2379/metrics | grep client_error", "shows the commands"),
-    })
 }
 
 fn unexplained(
@@ -124,7 +81,7 @@ fn unexplained(
     let first = nodes.first()?;
     let finding = Finding::new(Kind::RequestsFail, severity, problem)
         .keyspace(name)
-        .impact(format!("Some requests fail on {}.", list(&nodes)));
+        .impact(format!("Some requests{} fail on {}.", of_users(cluster, main), list(&nodes)));
 
     let finding = match main.cause {
         RefusalCause::Quota | RefusalCause::TrafficQuota | RefusalCause::ReadOnly => {
@@ -138,18 +95,20 @@ fn unexplained(
     Some(if nodes.len() == 1 { finding.node(first) } else { finding })
 }
 
+/// The users that have got such errors, as a part of a sentence.
+fn of_users(cluster: &Cluster<'_>, refusals: &RefusalStatus) -> String {
+    let users = cluster.statuses.iter().flat_map(|(_, status)| &status.users);
+    let affected =
+        users.filter(|user| user.errors.iter().any(|series| series.cause == refusals.cause));
+    let names: BTreeSet<&String> = affected.filter_map(|user| user.name.as_ref()).collect();
+    if names.is_empty() { String::new() } else { format!(" of {}", list(names)) }
+}
+
 /// Whether a change of the leader or of the members can cause such refusals.
 fn is_interruption(refusals: &RefusalStatus) -> bool {
     use RefusalCause::{Loading, NoLeader, Timeout, TooFewReplicas, Unavailable};
     matches!(refusals.cause, NoLeader | Timeout | TooFewReplicas | Loading | Unavailable)
         && refusals.seconds <= INTERRUPTION_S
-}
-
-fn had_restart(cluster: &Cluster<'_>) -> bool {
-    let has_stopped = cluster
-        .in_state(NodeState::Restarting)
-        .any(|(_, member)| member.silent_ms < RECENT_S * 1000);
-    has_stopped || cluster.statuses.iter().any(|(_, status)| status.uptime_ms < RECENT_S * 1000)
 }
 
 /// Whether a finding is above a note, and the cause of the refusals on a node.

@@ -1,6 +1,6 @@
 //! Each fault gives its finding, and no other.
 
-use super::{GB, NOW_S, PLAYERS, World, name};
+use super::{GB, NOW_S, PLAYERS, World, name, symptoms};
 use crate::status::{
     CatchUp, CertificateStatus, FoundDamage, KeyLoad, PauseStatus, RefusalCause, RepairWithheld,
     ReplicaDamage, SplitStatus,
@@ -28,9 +28,10 @@ const CASES: &[Case] = &[
         },
         "warning node-down n3; warning repair-withheld n3",
     ),
-    (|world| world.refuse(1, 0, RefusalCause::Client, 900, 1), ""),
-    (|world| world.refuse(1, 0, RefusalCause::Client, 9, 9), "note client-errors default"),
-    (|world| world.refuse(1, 0, RefusalCause::NoKeyspace, 9, 9), "note client-errors"),
+    (|world| world.refuse(1, 0, RefusalCause::Client, 900, 9), ""),
+    (symptoms::lock_out, "warning requests-fail shop"),
+    (symptoms::slow_down, "warning requests-slow shop"),
+    (symptoms::fall_silent, "note requests-stopped shop"),
     (|world| world.node(2).keyspaces[1].elections = 9, "warning frequent-elections players"),
     (
         |world| world.node(2).start_obstacles = vec!["a key is missing".to_owned()],
@@ -538,7 +539,7 @@ fn a_member_is_down_since_the_last_node_heard_it() {
     world.kill(3, 600);
     (world.node(2).uptime_ms, world.node(2).members[2].silent_ms) = (2_000, 1_900);
     let health = world.health();
-    assert_eq!(health.summary, "n3 has not responded for 10 minutes.");
+    assert_eq!(headline(&health), "n3 has not responded for 10 minutes.");
     assert_eq!(health.findings[0].since_unix_s, Some(NOW_S - 600));
 }
 
@@ -547,11 +548,11 @@ fn a_member_without_a_status_is_not_said_to_run() {
     let mut world = World::new(3, &[]);
     unreach(&mut world, "10.0.0.3:2379");
     assert_eq!(
-        world.health().summary,
+        headline(&world.health()),
         "n3 runs, but cannot be reached at 10.0.0.3:2379: no route."
     );
     world.statuses.truncate(2);
-    assert_eq!(world.health().summary, "n3 does not respond at 10.0.0.3:2379: no route.");
+    assert_eq!(headline(&world.health()), "n3 does not respond at 10.0.0.3:2379: no route.");
 }
 
 #[test]
@@ -673,7 +674,7 @@ fn summaries_say_what_all_clients_get() {
     let mut world = World::new(5, &[]);
     (3..=5).for_each(|node| world.kill(node, 9));
     let expect = "Requests to default fail. 3 of 5 nodes do not respond: n3, n4, n5.";
-    assert_eq!(world.health().summary, expect);
+    assert_eq!(headline(&world.health()), expect);
 }
 
 #[test]
@@ -720,7 +721,10 @@ fn many_members_that_are_down_give_one_finding() {
     (21..=27).for_each(|node| world.kill(node, 9));
     assert_eq!(world.findings(), "warning node-down");
     let health = world.health();
-    assert_eq!(health.summary, "7 of 30 nodes do not respond: n21, n22, n23, n24, n25, n26, n27.");
+    assert_eq!(
+        headline(&health),
+        "7 of 30 nodes do not respond: n21, n22, n23, n24, n25, n26, n27."
+    );
     assert_eq!(health.nodes.iter().filter(|node| node.severity.is_some()).count(), 7);
     (11..=20).for_each(|node| world.kill(node, 9));
     assert_eq!(world.findings(), "critical node-down; critical no-leader default");
@@ -734,6 +738,11 @@ fn a_count_of_keys_names_the_shards_that_it_omits() {
     world.statuses.truncate(1);
     let players = &world.health().keyspaces[1];
     assert_eq!((players.keys, &players.uncounted_shards[..]), (40, &[42, 85][..]));
+}
+
+/// The part of the summary after the measurement.
+fn headline(health: &crate::Health) -> &str {
+    health.summary.split_once("no requests. ").unwrap().1
 }
 
 fn crash_often(world: &mut World) {

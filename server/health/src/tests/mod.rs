@@ -5,6 +5,7 @@ mod readers;
 mod readiness;
 mod refusals;
 mod stopping;
+mod symptoms;
 mod tolerance;
 mod tracker;
 
@@ -214,9 +215,7 @@ impl World {
 }
 
 fn brief(finding: &Finding) -> String {
-    let of = &finding.subject;
-    let subject =
-        [&of.node, &of.peer, &of.keyspace, &of.region].into_iter().flatten().map(String::as_str);
+    let subject = finding.subject.parts().into_iter().flatten().map(String::as_str);
     [finding.severity.name(), finding.kind.name()]
         .into_iter()
         .chain(subject)

@@ -43,7 +43,7 @@ fn only_root_and_its_user_see_the_key_of_a_slow_request() {
 }
 
 #[test]
-fn a_tenant_without_a_keyspace_is_not_told_that_everything_works() {
+fn a_tenant_without_a_keyspace_gets_a_finding() {
     let mut world = super::World::new(1, &[]);
     world.node(1).access_control = true;
     assert!(assess(&[tenant("dropped").view(world.node(1))], &[]).severity.is_some());

@@ -1,10 +1,11 @@
-//! The console's files, and the overview that it shows: `/console/`, `/v1/overview` and
-//! `/v1/overview/stream`.
+//! The console's files, and the overview that it shows: `/console/`, `/v1/overview`,
+//! `/v1/overview/stream` and `/v1/health/history`.
 //!
 //! The pages contain no data, so everybody gets them. They send the token of the user in a header,
 //! so no other page can use the session.
 
 use super::overview::Overview;
+use super::trend::{Period, Trend};
 use crate::monitor;
 use futures_util::stream;
 use http::request::Parts;
@@ -16,7 +17,7 @@ use quorate_front_end::grpc::Body;
 use quorate_front_end::overviews::EncodedOverview;
 use quorate_front_end::page::Page;
 use quorate_front_end::server::Server;
-use quorate_http::{JSON, response, text_response};
+use quorate_http::{ErrorCode, JSON, Query, json_error, response, text_response};
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -89,6 +90,22 @@ async fn newest(caller: &Caller) -> Bytes {
 
 pub(crate) async fn overview(caller: Caller, _: Parts) -> Page {
     Page(response(StatusCode::OK, JSON, newest(&caller).await))
+}
+
+pub(crate) async fn trend(caller: Caller, Parts { uri, .. }: Parts) -> Page {
+    let period = match Query::of(&uri).value("period") {
+        None | Some("hour") => Period::HOUR,
+        Some("day") => Period::DAY,
+        Some(_) => {
+            return Page(json_error(ErrorCode::InvalidRequest, "`period` must be hour or day"));
+        }
+    };
+
+    // Readers take turns, because each one decodes the samples of a day.
+    let _turn = caller.server.overviews.0.lock().await;
+    let reader = caller.reader();
+    let encode = move |server: &Server| monitor::json(&Trend::of(&server.handle, period, &reader));
+    Page(response(StatusCode::OK, JSON, monitor::blocking(&caller.server, encode).await))
 }
 
 /// An endless response with the overview once per second, as server-sent events. It ends when the

@@ -1,6 +1,6 @@
 //! The recent samples of all members.
 
-use quorate_driver::{Handle, Sample};
+use quorate_driver::{Handle, Resolution, Sample};
 use quorate_health::Health;
 use quorate_types::NodeId;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ impl Info {
             Some(MemberInfo { id: *ids.get(&member.id)?, name: member.name.clone() })
         });
         let keyspaces = health.keyspaces.iter().map(|keyspace| keyspace.name.clone()).collect();
-        let history = node.history(node.unix_s().saturating_sub(window_s));
+        let history = node.history(Resolution::Second, node.unix_s().saturating_sub(window_s));
         let newest = history.get(&node.node_id()).and_then(|samples| samples.last());
         let now_s = newest.map_or(health.unix_s, |last| last.unix_s);
         Info { now_s, members: members.collect(), keyspaces, history }

@@ -10,6 +10,7 @@ mod info;
 pub(crate) mod overview;
 mod pages;
 mod timeline;
+pub(crate) mod trend;
 
 pub use handlers::{MARKER, STREAM, stream};
 pub use pages::{Page, page};

@@ -6,7 +6,7 @@ use super::timeline::{self, Role, Served, Track};
 use quorate_driver::Handle;
 use quorate_front_end::monitor_state::Collected;
 use quorate_health::status::{
-    BackupStatus, ClientLoad, DiskStatus, KeyLoad, MemoryStatus, SlowRequest,
+    BackupStatus, ClientLoad, DiskStatus, KeyLoad, Latencies, MemoryStatus, SlowRequest,
 };
 use quorate_health::{Health, NodeHealth};
 use schemars::JsonSchema;
@@ -108,21 +108,19 @@ fn keyspace_row(info: &Info, name: &str) -> KeyspaceRow {
     let start_s = info.now_s.saturating_sub(WINDOW_S) + 1;
     let step_s = WINDOW_S / POINTS;
     let mut rates = vec![0; POINTS as usize];
-    let mut median = Duration::ZERO;
-    let mut p99 = Duration::ZERO;
+    let mut latencies = Latencies::default();
     let mut staleness = None;
     for (second, sample) in timeline::samples(info, name) {
         if let Some(point) =
             second.checked_sub(start_s).and_then(|at| rates.get_mut((at / step_s) as usize))
         {
-            *point += sample.succeeded + sample.refused;
+            *point += sample.outcomes.requests();
         }
         // The newest samples of other nodes may not be here yet.
         if second + RECENT_S >= info.now_s && second < info.now_s {
-            median = median.max(sample.median);
-            p99 = p99.max(sample.p99);
+            latencies.merge(&sample.outcomes.latencies);
             // An idle replica does not confirm how recent it is.
-            staleness = staleness.max(sample.staleness.filter(|_| sample.succeeded > 0));
+            staleness = staleness.max(sample.staleness.filter(|_| sample.outcomes.succeeded > 0));
         }
     }
     rates.iter_mut().for_each(|requests| *requests /= step_s);
@@ -130,8 +128,8 @@ fn keyspace_row(info: &Info, name: &str) -> KeyspaceRow {
     KeyspaceRow {
         name: name.to_owned(),
         rates,
-        median_us: us(median),
-        p99_us: us(p99),
+        median_us: latencies.percentile_us(50).unwrap_or(0),
+        p99_us: latencies.percentile_us(99).unwrap_or(0),
         staleness_us: staleness.map(us),
     }
 }
@@ -162,14 +160,16 @@ fn node_row(collected: &Collected, node: &NodeHealth) -> NodeRow {
 mod tests {
     use super::keyspace_row;
     use crate::console::info::tests::{info, keyspace, sample};
-    use quorate_driver::KeyspaceSample;
+    use quorate_driver::{KeyspaceSample, OutcomeCounts};
     use std::time::Duration;
 
     #[test]
     fn rates_and_latencies_are_recent() {
-        let busy = |succeeded, p99| {
-            let p99 = Duration::from_millis(p99);
-            KeyspaceSample { succeeded, p99, staleness: Some(2 * p99), ..keyspace("orders") }
+        let busy = |succeeded, ms| {
+            let mut outcomes = OutcomeCounts { succeeded, ..OutcomeCounts::default() };
+            outcomes.latencies.add(1000 * ms, succeeded);
+            let staleness = Some(Duration::from_millis(2 * ms));
+            KeyspaceSample { outcomes, staleness, ..keyspace("orders") }
         };
         let of_node = |rate| {
             (1001..=1100).map(|second| sample(second, [busy(rate, 1 + second % 10)])).collect()

@@ -1,7 +1,7 @@
 //! The tracks of the timeline: what each node did, and what clients got from each keyspace.
 
 use super::info::Info;
-use quorate_driver::{Availability, KeyspaceSample, Sample};
+use quorate_driver::{Availability, KeyspaceSample, OutcomeCounts, Sample};
 use quorate_types::NodeId;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -126,10 +126,10 @@ pub(crate) fn samples<'a>(
 
 /// What clients got in one second, from all nodes together.
 fn served(samples: &[&KeyspaceSample]) -> Served {
-    let of_node = |sample: &&KeyspaceSample| match sample {
-        KeyspaceSample { refused: 1.., .. } => Served::Refused,
-        KeyspaceSample { succeeded: 0, .. } => Served::Idle,
-        KeyspaceSample { staleness: Some(staleness), .. } if *staleness > STALE => Served::Stale,
+    let of_node = |sample: &&KeyspaceSample| match (&sample.outcomes, sample.staleness) {
+        (OutcomeCounts { refused: 1.., .. }, _) => Served::Refused,
+        (OutcomeCounts { succeeded: 0, .. }, _) => Served::Idle,
+        (_, Some(staleness)) if staleness > STALE => Served::Stale,
         _ => Served::Succeeded,
     };
     let nobody_serves = samples.iter().all(|sample| sample.availability == Availability::Nothing);
@@ -144,7 +144,7 @@ fn served(samples: &[&KeyspaceSample]) -> Served {
 mod tests {
     use super::{Role, Served, Span, keyspaces, nodes, spans};
     use crate::console::info::tests::{info, keyspace, sample};
-    use quorate_driver::{Availability, KeyspaceSample};
+    use quorate_driver::{Availability, KeyspaceSample, OutcomeCounts};
     use quorate_types::NodeId;
 
     #[test]
@@ -177,9 +177,11 @@ mod tests {
             assert_eq!(keyspaces(&info)[0].spans[0].kind, expect);
         };
         let idle = keyspace("orders");
-        let succeeded = KeyspaceSample { succeeded: 5, ..idle.clone() };
+        let outcomes =
+            |refused| OutcomeCounts { succeeded: 5, refused, ..OutcomeCounts::default() };
+        let succeeded = KeyspaceSample { outcomes: outcomes(0), ..idle.clone() };
         let stale = KeyspaceSample { staleness: Some(2 * super::STALE), ..succeeded.clone() };
-        let refused = KeyspaceSample { refused: 1, ..succeeded.clone() };
+        let refused = KeyspaceSample { outcomes: outcomes(1), ..succeeded.clone() };
         let off = KeyspaceSample { availability: Availability::Nothing, ..idle.clone() };
         check([idle.clone(), idle.clone()], Served::Idle);
         check([idle, succeeded.clone()], Served::Succeeded);

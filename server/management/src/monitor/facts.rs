@@ -5,7 +5,8 @@ use super::names::Names;
 use crate::jobs::{JobInfo, JobPhase};
 use quorate_control::Need;
 use quorate_driver::{
-    BackupProgress, Handle, Keyspace, KeyspaceProgress, Member, MemberState, Requester, is_exposed,
+    BackupProgress, Handle, Keyspace, KeyspaceProgress, Member, MemberState, Requester, UserCounts,
+    is_exposed,
 };
 use quorate_front_end::counters::Method;
 use quorate_front_end::grpc::Code;
@@ -16,7 +17,7 @@ use quorate_health::status::{
     KeyspaceBackup, KeyspaceStatus, MemberStatus, MemoryStatus, PauseStatus, RepairWithheld,
     Restorable, SagaStatus, SlowRequest, UserUsage,
 };
-use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
+use quorate_health::{Counters, KeyspaceCounters, NodeStatus, UserCounters};
 use quorate_membership::{ClusterMetadata, Task, Withheld};
 use quorate_os::{Process, available_memory_bytes};
 use quorate_redis_server::{AccountUsage, Purpose};
@@ -372,9 +373,19 @@ pub(super) fn take_counters(server: &Server, status: &NodeStatus) -> Counters {
         segments,
         retransmitted,
         clients: clients.map(|(client, requests)| (client_name(client), requests)).collect(),
+        users: server.handle.meters().users.take().into_iter().map(user_counters).collect(),
         sync_us: syncs.sum.as_micros() as u64,
         backups: backups.map_or(0, |(_, _, count)| count),
         keyspaces: status.keyspaces.iter().map(of_keyspace).collect(),
+    }
+}
+
+fn user_counters(UserCounts { user, outcomes, errors }: UserCounts) -> UserCounters {
+    UserCounters {
+        name: user,
+        succeeded: outcomes.succeeded,
+        latencies: outcomes.latencies,
+        errors,
     }
 }
 

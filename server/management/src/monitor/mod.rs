@@ -14,6 +14,7 @@ use quorate_front_end::monitor_state::Collected;
 use quorate_front_end::server::Server;
 use quorate_health::{Change, Finding, NodeStatus};
 use quorate_types::{Bytes, Lock};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
@@ -65,6 +66,7 @@ pub(crate) fn note_progress(server: &Server, collected: &Collected) -> usize {
 fn observe_once(server: &Server) {
     let mut status = facts::status(server);
     let counters = facts::take_counters(server, &status);
+    server.handle.meters().memory_bytes.store(status.memory.counted_bytes(), Ordering::Relaxed);
     log_unexpected_errors(&status, &counters);
     let changes = server.options.monitor.tracker.hold().observe(&mut status, counters);
     for change in changes {

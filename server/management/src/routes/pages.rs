@@ -2,6 +2,7 @@
 
 use crate::console::STREAM;
 use crate::console::overview::Overview;
+use crate::console::trend::Trend;
 use crate::locks::LockList;
 use crate::status::SlowRequests;
 use quorate_driver::AuditRecord;
@@ -13,6 +14,7 @@ use quorate_http::{
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
     GetHealth,
+    GetHealthHistory,
     GetStatus,
     ListStatuses,
     GetOverview,
@@ -30,6 +32,20 @@ pub(super) const ROUTES: Routes<Action> = Routes {
             Action::GetHealth,
             Operation::new("GET", "/v1/health", "Get what is wrong")
                 .responses(&[(200, json_of::<Health>())]),
+        ),
+        (
+            Action::GetHealthHistory,
+            Operation::new(
+                "GET",
+                "/v1/health/history",
+                "Get requests, errors, latency and memory over time",
+            )
+            .parameters(&[Parameter::query(
+                "period",
+                Values::OneOf(&["hour", "day"]),
+                "The last hour, which is the default, or the last day",
+            )])
+            .responses(&[(200, json_of::<Trend>())]),
         ),
         (
             Action::GetStatus,

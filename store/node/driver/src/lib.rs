@@ -58,12 +58,13 @@ pub use maintenance::members_file::members_text;
 pub use observe::audit::{AuditEvent, AuditKind, AuditLog, AuditRecord, audit_name};
 pub use observe::backup_progress::{BackupProgress, KeyspaceProgress};
 pub use observe::client_meters::{ClientMeters, Requester, SLOW_CALL, SlowRequest};
-pub use observe::history::{Availability, KeyspaceSample, Sample};
+pub use observe::history::{Availability, KeyspaceSample, OutcomeCounts, Resolution, Sample};
 pub use observe::integrity::ScrubReport;
 pub use observe::meters::{Meters, PeerTraffic, Traffic};
 pub use observe::monitoring::StatusSource;
 pub use observe::recovery_report::{PreparedTransaction, RecoveryReport};
 pub use observe::responses::{ResponseOutcome, Responses};
+pub use observe::user_meters::{UserCounts, UserMeter};
 pub use observe::wait_times::{Cause, Evidence, LongestWait, Pressure};
 pub use peer_auth::{PeerSecret, PeerTransition, SecretError};
 pub use quorate_control::monitor::MemberHealth;
@@ -82,7 +83,9 @@ pub use quorate_storage::check_data_dir;
 pub use quorate_table::TableError;
 pub use quorate_types::RequestFailure;
 pub use replication::peers::is_exposed;
-pub use requests::activity::{CLIENT_SAMPLED_ONE_IN, counted_if, is_counted, without_client};
+pub use requests::activity::{
+    CLIENT_SAMPLED_ONE_IN, counted_if, is_counted, is_error_counted, without_client,
+};
 pub use requests::catalog::{ChangeError, Changed};
 pub use requests::jobs::IncompatibleKeys;
 pub use requests::keyspace::{Freshness, Keyspace, RequestOptions};

@@ -23,6 +23,7 @@ mod forwarded;
 mod forwarder;
 mod group;
 mod input;
+mod latencies;
 pub mod links;
 mod machine;
 mod messages;
@@ -55,6 +56,7 @@ pub use input::{
     ChunkRequest, Effect, Input, InvalidMessage, LogRequest, ReadRequest, SnapshotChunk,
     WriteRequest,
 };
+pub use latencies::Latencies;
 pub use machine::Machine;
 pub use machine::auto_compaction::AutoCompaction;
 pub use machine::failure::MachineFailure;

@@ -27,6 +27,8 @@ quorate_types::named! {
         ReadOnly = "it is read-only",
         NoKeyspace = "their keyspace does not exist",
         Client = "they were invalid or not permitted",
+        Login = "their login failed",
+        Handshake = "their TLS handshake failed",
     }
 }
 
@@ -34,7 +36,13 @@ impl RefusalCause {
     /// Whether only the client can avoid the error.
     #[must_use]
     pub fn is_of_client(self) -> bool {
-        matches!(self, RefusalCause::NoKeyspace | RefusalCause::Client)
+        matches!(self, RefusalCause::NoKeyspace | RefusalCause::Client) || self.is_before_login()
+    }
+
+    /// Whether the client has not proven who it is. So any stranger can cause the error.
+    #[must_use]
+    pub fn is_before_login(self) -> bool {
+        matches!(self, RefusalCause::Login | RefusalCause::Handshake)
     }
 }
 

@@ -500,7 +500,7 @@ async function main(browser) {
   await tour(page);
 
   const overview = await open(browser, `${node}/`, "dark");
-  await shows(overview, "heading", "Everything works.");
+  await shows(overview, "heading", "nodes up. Last minute");
   await shows(overview, "keyspaces", "balance");
   await isAccessible(overview);
   const data = await DataPage.open(browser, single);

@@ -291,7 +291,7 @@ def leaked_connections(cluster, machine):
         yield
 
 
-@condition(CLIENT, seconds=40, culprit="lists", once=True)
+@condition(CLIENT, seconds=40, culprit="lists", finding="requests-fail: .*user lists.*login", once=True)
 def stale_password(cluster, machine):
     """An application keeps using its former password."""
     cluster.operate("quorate user passwd lists:a-password-that-the-application-lacks")
@@ -314,7 +314,7 @@ def over_quota(cluster, machine):
     cluster.operate("quorate keyspace delete small --keep 0s --yes")
 
 
-@condition(CLIENT, seconds=40, culprit="lists", finding=".")
+@condition(CLIENT, seconds=40, culprit="lists", finding="requests-slow")
 def slow_script(cluster, machine):
     """A client repeats a script that computes for long."""
     client = cluster.redis("lists", machine)

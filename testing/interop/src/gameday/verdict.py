@@ -25,7 +25,7 @@ ERRORS_MIN, ERRORS_SHARE_MAX = 10, 1 / 3
 # What all nodes together may use afterwards: this many times what they used before, and this much more.
 USAGE_MAX = {"bytes of memory": (1.3, 100 * MIB), "bytes on disks": (2, 500 * MIB), "cores": (3, 0.5)}
 # Advice that changes nothing. The rest would end the condition, or give up data.
-READING_ADVICE = r"curl |quorate (status|\S+ (list|show|status))\b(?!.*--follow)"
+READING_ADVICE = r"curl |quorate (status|audit|\S+ (list|show|status))\b(?!.*--follow)"
 
 
 class Abnormal(Failed):

@@ -22,7 +22,7 @@ use crate::passwords::{Claim, PASSWORD_TIMEOUT};
 use admission::Admission;
 use quorate_driver::{
     AuditEvent, AuditKind, ConnectionPermits, Keyspace, RedisOptions, ReplyBudget, RequestFailure,
-    RoutedResponse, ShardHandle, audit_name,
+    RoutedResponse, ShardHandle, UserMeter, audit_name,
 };
 use quorate_kv::{Need, User};
 use quorate_node::RefusalCause;
@@ -51,6 +51,8 @@ pub struct RedisSession {
     pub(super) store: Arc<Inner>,
     client: u64,
     access: Access,
+    /// Of the user in `access`.
+    meter: Arc<UserMeter>,
     /// The keyspaces for whose quotas the connection counts.
     permits: ConnectionPermits,
     /// The number of login attempts that have not succeeded, for [`Claim`].
@@ -91,6 +93,7 @@ impl RedisSession {
     pub(super) fn of(store: Arc<Inner>, principal: Principal) -> RedisSession {
         let mut permits = ConnectionPermits::default();
         permits.set_user(principal.name());
+        let meter = store.handle.meters().users.of(principal.name());
 
         let mut access = Access::new(&store.rules, principal);
         let databases = store.databases(&access.homes());
@@ -100,6 +103,7 @@ impl RedisSession {
             store,
             client: NEXT_WITHOUT_CONNECTION.fetch_sub(1, Ordering::Relaxed),
             access,
+            meter,
             permits,
             login_attempts: AtomicU64::new(0),
             databases,
@@ -702,12 +706,14 @@ impl Session for RedisSession {
             && let Err(quota) = home.admit(&mut self.permits, 0)
         {
             let failure = Failure::of_command(CommandFailure::OverQuota(quota));
-            outcome::record(self.request("auth", Some(home)), Outcome::Failed(&failure));
+            let request = self.login_request(&principal, "auth", Some(home));
+            outcome::record(request, Outcome::Failed(&failure));
             home.pace_refusal(1).await;
             return Err(AuthFailure::CommandFailure(CommandFailure::OverQuota(quota)));
         }
 
         self.permits.set_user(principal.name());
+        self.meter = self.store.handle.meters().users.of(principal.name());
         self.access.principal = principal;
         self.move_to(&homes);
         Ok(())

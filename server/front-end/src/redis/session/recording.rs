@@ -30,8 +30,23 @@ impl RedisSession {
     ) -> outcome::Request<'a> {
         outcome::Request {
             principal: Some(&self.access.principal),
+            meter: Some(&self.meter),
             address: &self.address,
             ..outcome::Request::new(&self.store.handle, command, keyspace)
+        }
+    }
+
+    /// A request of the user that the client wants to become.
+    pub(super) fn login_request<'a>(
+        &'a self,
+        principal: &'a Principal,
+        command: &'static str,
+        keyspace: Option<&'a Keyspace>,
+    ) -> outcome::Request<'a> {
+        outcome::Request {
+            principal: Some(principal),
+            meter: None,
+            ..self.request(command, keyspace)
         }
     }
 
@@ -178,8 +193,7 @@ impl RedisSession {
     /// `principal` has the user that the client claims to be.
     pub(super) fn record_failed_login(&self, principal: &Principal) {
         let failure = Failure::refused(Cause::LoginFailed, ReplyCode::WrongPassword.name());
-        let request = outcome::Request { principal: Some(principal), ..self.request("AUTH", None) };
-        outcome::record(request, Outcome::Failed(&failure));
+        outcome::record(self.login_request(principal, "AUTH", None), Outcome::Failed(&failure));
     }
 
     #[cold]

@@ -1,20 +1,21 @@
 //! Takes the samples of this node for its history.
 
-use crate::observe::history::{Availability, KeyspaceSample, Outcomes, Sample};
+use crate::observe::history::{Availability, KeyspaceSample, Outcomes, Resolution, Sample};
 use crate::requests::keyspace::Keyspace;
 use crate::runtime::handle::Handle;
 use quorate_node::declaration::{Data, Level};
 use quorate_types::{Bytes, NodeId};
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Handle {
-    /// The samples of each member after the Unix time `after_s`, one per second, for up to an hour.
-    /// The other members send their samples only while they are being read, so the first result
-    /// lacks them.
+    /// The samples of each member after the Unix time `after_s`. The other members send their
+    /// samples only while they are being read, so the first result lacks them.
     #[must_use]
-    pub fn history(&self, after_s: u64) -> BTreeMap<NodeId, Vec<Sample>> {
-        self.inner.shared.history.read(self.inner.clock.now(), self.inner.me, after_s)
+    pub fn history(&self, resolution: Resolution, after_s: u64) -> BTreeMap<NodeId, Vec<Sample>> {
+        let series = self.inner.shared.history.series(resolution);
+        series.read(self.inner.clock.now(), self.inner.me, after_s)
     }
 
     /// The state of this node since the last call.
@@ -28,6 +29,7 @@ impl Handle {
                 .with(|monitor| monitor.suspected())
                 .into_iter()
                 .collect(),
+            memory_bytes: self.meters().memory_bytes.load(Ordering::Relaxed),
             keyspaces: self.keyspaces().map(|keyspace| keyspace.sample()).collect(),
         }
     }
@@ -39,7 +41,6 @@ impl Keyspace {
     }
 
     fn sample(&self) -> KeyspaceSample {
-        let taken = self.outcomes().take();
         // At the other levels, either no read is stale, or nobody knows how stale it is.
         let staleness = if self.level() == Level::Sequential { self.staleness() } else { None };
         KeyspaceSample {
@@ -52,10 +53,7 @@ impl Keyspace {
                 .filter(|shard| shard.group.status.borrow().is_leader())
                 .count() as u64,
             staleness,
-            succeeded: taken.succeeded,
-            refused: taken.refused,
-            median: Duration::from_micros(taken.median_us),
-            p99: Duration::from_micros(taken.p99_us),
+            outcomes: self.outcomes().take(),
         }
     }
 

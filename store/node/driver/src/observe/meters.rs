@@ -5,6 +5,7 @@ use crate::observe::peer_clock::PeerClock;
 use crate::observe::publish_order::PublishOrder;
 use crate::observe::responses::Responses;
 use crate::observe::usage::Usage;
+use crate::observe::user_meters::UserMeters;
 use crate::observe::wait_times::Pressure;
 use quorate_types::{Histogram, Lock, NodeId};
 use std::collections::BTreeMap;
@@ -31,7 +32,10 @@ pub struct Meters {
     /// The number of linearizable reads that took longer than 500 ms to confirm, or were not
     /// confirmed.
     pub slow_reads: AtomicU64,
+    /// The memory that counts for the limit of the node. A front end reports it for the history.
+    pub memory_bytes: AtomicU64,
     pub clients: ClientMeters,
+    pub users: UserMeters,
     pub traffic: Arc<Traffic>,
     round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
 }
@@ -89,7 +93,9 @@ impl Meters {
             pressure: Pressure::new(),
             slow_applies: AtomicU64::new(0),
             slow_reads: AtomicU64::new(0),
+            memory_bytes: AtomicU64::new(0),
             clients: ClientMeters::default(),
+            users: UserMeters::default(),
             traffic: Arc::default(),
             round_trips: Mutex::default(),
         }

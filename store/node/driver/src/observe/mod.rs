@@ -42,4 +42,5 @@ pub(crate) mod responses;
 pub(crate) mod round_trips;
 pub(crate) mod traced;
 pub(crate) mod usage;
+pub(crate) mod user_meters;
 pub(crate) mod wait_times;

@@ -9,6 +9,7 @@
 //!
 //! **Invariant:** each of these messages may be lost.
 
+use crate::observe::history::Resolution;
 use crate::observe::recovery_report::RecoveryReport;
 use quorate_node::PeerMessage;
 use quorate_node::forced_recovery::Order;
@@ -30,9 +31,11 @@ const SHUTDOWN_KEPT_FOR: Duration = Duration::from_secs(3);
 pub enum Message {
     /// Requests the samples after this Unix time, in seconds.
     HistoryRequest {
+        resolution: Resolution,
         after_s: u64,
     },
     History {
+        resolution: Resolution,
         samples: Bytes,
     },
     StatusRequest,
@@ -64,8 +67,8 @@ pub enum Message {
 
 layout! {
     enum Message: "monitoring message kind" {
-        1 = HistoryRequest { after_s },
-        2 = History { samples },
+        1 = HistoryRequest { resolution, after_s },
+        2 = History { resolution, samples },
         3 = StatusRequest,
         4 = Status { status },
         5 = ShuttingDown,

@@ -45,6 +45,11 @@ pub struct Responses {
     refusals: Mutex<BTreeMap<RefusalCause, (u64, String)>>,
 }
 
+/// An error as findings quote it.
+pub(crate) fn printable_error(error: &str) -> String {
+    error.chars().filter(|char| !char.is_control()).take(ERROR_LEN_MAX_CHARS).collect()
+}
+
 impl Default for Responses {
     fn default() -> Responses {
         Responses {
@@ -81,9 +86,7 @@ impl Responses {
     }
 
     pub(crate) fn add_refusals(&self, cause: RefusalCause, count: u64, error: &str) {
-        let printable =
-            || error.chars().filter(|char| !char.is_control()).take(ERROR_LEN_MAX_CHARS).collect();
-        self.refusals.hold().entry(cause).or_insert_with(|| (0, printable())).0 += count;
+        self.refusals.hold().entry(cause).or_insert_with(|| (0, printable_error(error))).0 += count;
     }
 
     pub fn add_failed_login(&self) {

@@ -4,6 +4,7 @@
 //! apply threads. All respond through the inbox. Any thread can [run](Executor::run_waiting) it.
 //! Its own one does so at deadlines, and when no other thread does.
 
+use crate::observe::history::Resolution;
 use crate::observe::monitoring;
 use crate::observe::round_trips::RoundTrips;
 use crate::observe::traced::TracedRequests;
@@ -373,11 +374,12 @@ impl Executor {
     fn on_monitoring(&self, now: Time, from: NodeId, body: Bytes) -> Option<monitoring::Message> {
         let shared = &self.node.shared;
         match decode_whole(body).ok()? {
-            monitoring::Message::HistoryRequest { after_s } => {
-                Some(monitoring::Message::History { samples: shared.history.response(after_s) })
+            monitoring::Message::HistoryRequest { resolution, after_s } => {
+                let samples = shared.history.series(resolution).response(after_s);
+                Some(monitoring::Message::History { resolution, samples })
             }
-            monitoring::Message::History { samples } => {
-                shared.history.on_response(from, &samples);
+            monitoring::Message::History { resolution, samples } => {
+                shared.history.series(resolution).on_response(from, &samples);
                 None
             }
             monitoring::Message::RecoverySurvey { survey, lists_prepared } => {
@@ -746,12 +748,12 @@ impl Executor {
         let others: Vec<NodeId> =
             self.node.shared.monitor.with(|monitor| monitor.clocks().others().collect());
         self.node.shared.monitoring.forget(now, &others);
-        for (to, after_s) in self.node.shared.history.requests(now, &others) {
-            self.peers.send(
-                to,
-                DEFAULT_GROUP,
-                &monitoring::Message::HistoryRequest { after_s }.into(),
-            );
+        for resolution in Resolution::ALL {
+            let series = self.node.shared.history.series(resolution);
+            for (to, after_s) in series.requests(now, &others) {
+                let request = monitoring::Message::HistoryRequest { resolution, after_s };
+                self.peers.send(to, DEFAULT_GROUP, &request.into());
+            }
         }
     }
 

@@ -6,6 +6,7 @@
 
 use crate::observe::meters::Activity;
 use crate::observe::responses::{ResponseOutcome, Responses};
+use crate::observe::user_meters::UserMeter;
 use crate::requests::keyspace::Keyspace;
 use quorate_node::RefusalCause;
 use quorate_types::{Bytes, Lock};
@@ -47,6 +48,12 @@ pub fn is_counted() -> bool {
     IS_COUNTED.try_with(|is_counted| *is_counted).unwrap_or(true)
 }
 
+/// Whether an error of the current task counts.
+#[must_use]
+pub fn is_error_counted(cause: RefusalCause) -> bool {
+    IS_OWN.try_with(|()| ()).is_err() && (is_counted() || !cause.is_of_client())
+}
+
 impl Keyspace {
     fn activity(&self) -> &Activity {
         &self.hosted.shards[0].group.activity
@@ -64,6 +71,7 @@ impl Keyspace {
     #[inline]
     pub fn count_successes(
         &self,
+        user: &UserMeter,
         command: &'static str,
         is_read: bool,
         requests: usize,
@@ -75,8 +83,9 @@ impl Keyspace {
         let responses = self.responses();
         let succeeded = if is_read { &responses.reads } else { &responses.writes };
         succeeded.fetch_add(requests as u64, Ordering::Relaxed);
+        user.succeeded(took, requests);
+        self.outcomes().succeeded(took, requests);
         if let Some(took) = took {
-            self.outcomes().succeeded(took, requests);
             responses.durations.note_many(took, requests as u64);
         }
         is_sampled(
@@ -94,10 +103,7 @@ impl Keyspace {
         requests: usize,
         error: &str,
     ) {
-        if requests == 0
-            || IS_OWN.try_with(|()| ()).is_ok()
-            || cause.is_of_client() && !is_counted()
-        {
+        if requests == 0 || !is_error_counted(cause) {
             return;
         }
         let outcome = match cause {
@@ -105,11 +111,14 @@ impl Keyspace {
             RefusalCause::Timeout => ResponseOutcome::Timeout,
             _ => ResponseOutcome::ServerError,
         };
-        if outcome != ResponseOutcome::ClientError {
-            self.outcomes().refused(requests);
-        }
+        self.outcomes().failed(cause, requests);
         self.responses().add(command, outcome, requests as u64);
         self.responses().add_refusals(cause, requests as u64, error);
+    }
+
+    /// Counts a client that was not admitted. It appears only in the history.
+    pub fn count_rejection(&self, cause: RefusalCause) {
+        self.outcomes().failed(cause, 1);
     }
 
     /// Counts a request for this key, in a keyspace with etcd keys.

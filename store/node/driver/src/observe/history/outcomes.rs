@@ -1,5 +1,7 @@
-//! Counts the outcomes and latencies of this node's client requests in a keyspace.
+//! Counts the outcomes and latencies of this node's client requests, for a keyspace or a user.
 
+use quorate_node::{Latencies, RefusalCause};
+use quorate_types::layout;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -12,60 +14,89 @@ const RANGES: usize = (RANGES_PER_POWER * POWERS) as usize;
 /// The requests since the last call of [`Outcomes::take`].
 pub struct Outcomes {
     /// The number of successful requests by latency.
-    succeeded: [AtomicU32; RANGES],
+    timed: [AtomicU32; RANGES],
+    untimed: AtomicU32,
+    failed: AtomicU32,
     refused: AtomicU32,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct OutcomeSummary {
+/// The requests of some period.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct OutcomeCounts {
     pub succeeded: u64,
+    /// With any error.
+    pub failed: u64,
+    /// The part of those that the node could not execute. The others are errors of their clients.
     pub refused: u64,
-    pub median_us: u64,
-    pub p99_us: u64,
+    /// Of the successful requests, except those that wait on purpose.
+    pub latencies: Latencies,
+}
+
+layout! {
+    struct OutcomeCounts { succeeded, failed, refused, latencies }
+}
+
+impl OutcomeCounts {
+    pub fn merge(&mut self, other: &OutcomeCounts) {
+        self.succeeded += other.succeeded;
+        self.failed += other.failed;
+        self.refused += other.refused;
+        self.latencies.merge(&other.latencies);
+    }
+
+    #[must_use]
+    pub fn requests(&self) -> u64 {
+        self.succeeded + self.failed
+    }
+}
+
+fn add(counter: &AtomicU32, count: usize) {
+    counter.fetch_add(u32::try_from(count).unwrap_or(u32::MAX), Ordering::Relaxed);
+}
+
+fn take(counter: &AtomicU32) -> u64 {
+    counter.swap(0, Ordering::Relaxed).into()
 }
 
 impl Outcomes {
     pub fn new() -> Outcomes {
         Outcomes {
-            succeeded: std::array::from_fn(|_| AtomicU32::new(0)),
+            timed: std::array::from_fn(|_| AtomicU32::new(0)),
+            untimed: AtomicU32::new(0),
+            failed: AtomicU32::new(0),
             refused: AtomicU32::new(0),
         }
     }
 
-    /// `count` requests succeeded together.
-    pub fn succeeded(&self, took: Duration, count: usize) {
-        let count = u32::try_from(count).unwrap_or(u32::MAX);
-        self.succeeded[range_of(took)].fetch_add(count, Ordering::Relaxed);
+    /// `count` requests succeeded together. `took` is `None` if they have waited on purpose.
+    #[inline]
+    pub fn succeeded(&self, took: Option<Duration>, count: usize) {
+        add(took.map_or(&self.untimed, |took| &self.timed[range_of(took)]), count);
     }
 
-    /// `count` requests got an error, because this node could not execute them.
-    pub fn refused(&self, count: usize) {
-        self.refused.fetch_add(u32::try_from(count).unwrap_or(u32::MAX), Ordering::Relaxed);
+    pub fn failed(&self, cause: RefusalCause, count: usize) {
+        add(&self.failed, count);
+        if !cause.is_of_client() {
+            add(&self.refused, count);
+        }
     }
 
     /// The counts since the last call.
-    pub fn take(&self) -> OutcomeSummary {
-        let counts: [u64; RANGES] =
-            std::array::from_fn(|range| self.succeeded[range].swap(0, Ordering::Relaxed).into());
-        let succeeded = counts.iter().sum();
-        // The upper end of the range with the latency that `percent` of the requests do not exceed.
-        let percentile_us = |percent: u64| {
-            let mut before = 0;
-            let range = counts.iter().position(|count| {
-                before += count;
-                before > 0 && before * 100 >= succeeded * percent
-            });
-            range.map_or(0, end_us)
-        };
-        OutcomeSummary {
-            succeeded,
-            refused: self.refused.swap(0, Ordering::Relaxed).into(),
-            median_us: percentile_us(50),
-            p99_us: percentile_us(99),
+    pub fn take(&self) -> OutcomeCounts {
+        let mut latencies = Latencies::default();
+        for (range, counter) in self.timed.iter().enumerate() {
+            latencies.add(end_us(range), take(counter));
+        }
+        OutcomeCounts {
+            succeeded: latencies.count() + take(&self.untimed),
+            failed: take(&self.failed),
+            refused: take(&self.refused),
+            latencies,
         }
     }
 }
 
+#[inline]
 fn range_of(took: Duration) -> usize {
     let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
     if us < RANGES_PER_POWER.into() {
@@ -85,7 +116,8 @@ fn end_us(range: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{OutcomeSummary, Outcomes, RANGES, end_us, range_of};
+    use super::{OutcomeCounts, Outcomes, RANGES, end_us, range_of};
+    use quorate_node::RefusalCause;
     use std::time::Duration;
 
     #[test]
@@ -101,11 +133,15 @@ mod tests {
     #[test]
     fn counts_are_taken_once() {
         let outcomes = Outcomes::new();
-        (0..98).for_each(|_| outcomes.succeeded(Duration::from_micros(100), 1));
-        outcomes.succeeded(Duration::from_millis(3), 2);
-        outcomes.refused(1);
-        let expect = OutcomeSummary { succeeded: 100, refused: 1, median_us: 111, p99_us: 3071 };
-        assert_eq!(outcomes.take(), expect);
-        assert_eq!(outcomes.take(), OutcomeSummary::default());
+        outcomes.succeeded(Some(Duration::from_micros(100)), 98);
+        outcomes.succeeded(Some(Duration::from_millis(3)), 2);
+        outcomes.succeeded(None, 5);
+        outcomes.failed(RefusalCause::Timeout, 1);
+        outcomes.failed(RefusalCause::Client, 2);
+
+        let taken = outcomes.take();
+        assert_eq!((taken.succeeded, taken.failed, taken.refused), (105, 3, 1));
+        assert_eq!([50, 99].map(|at| taken.latencies.percentile_us(at)), [Some(111), Some(3071)]);
+        assert_eq!(outcomes.take(), OutcomeCounts::default());
     }
 }

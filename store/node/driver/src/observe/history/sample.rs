@@ -1,16 +1,19 @@
 //! The sample that a node records each second, and its encoding.
 
+use super::outcomes::OutcomeCounts;
 use quorate_types::codec::{Codec, DecodeError, Reader};
 use quorate_types::{Bytes, NodeId, layout};
 use std::time::Duration;
 
-/// The state of a node in one second.
+/// The state of a node in one second. That of a minute has only its memory and its requests.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Sample {
     /// In seconds, by the clocks of most members.
     pub unix_s: u64,
     /// The members that did not respond to this node.
     pub silent: Vec<NodeId>,
+    /// The memory that counts for the limit of the node. In a minute, it is the peak.
+    pub memory_bytes: u64,
     /// Sorted by name.
     pub keyspaces: Vec<KeyspaceSample>,
 }
@@ -25,12 +28,25 @@ pub struct KeyspaceSample {
     /// How stale a read on this node could be. Only in sequential keyspaces, and `None` if it is
     /// not known.
     pub staleness: Option<Duration>,
-    /// The number of requests of this node's clients that got a response.
-    pub succeeded: u64,
-    /// The number of requests that failed, because the node could not execute them.
-    pub refused: u64,
-    pub median: Duration,
-    pub p99: Duration,
+    /// The requests of this node's clients.
+    pub outcomes: OutcomeCounts,
+}
+
+impl Sample {
+    /// Adds a second to the sample of a minute. Idle keyspaces are left out.
+    pub(super) fn merge(&mut self, second: &Sample) {
+        self.memory_bytes = self.memory_bytes.max(second.memory_bytes);
+
+        for busy in second.keyspaces.iter().filter(|keyspace| keyspace.outcomes.requests() > 0) {
+            let found = self.keyspaces.binary_search_by(|keyspace| keyspace.name.cmp(&busy.name));
+            let at = found.unwrap_or_else(|at| {
+                let name = busy.name.clone();
+                self.keyspaces.insert(at, KeyspaceSample { name, ..KeyspaceSample::default() });
+                at
+            });
+            self.keyspaces[at].outcomes.merge(&busy.outcomes);
+        }
+    }
 }
 
 /// Which requests a node can serve in a keyspace.
@@ -44,10 +60,8 @@ pub enum Availability {
 }
 
 layout! {
-    struct Sample { unix_s, silent, keyspaces }
-    struct KeyspaceSample {
-        name, availability, leads, staleness as staleness, succeeded, refused, median, p99
-    }
+    struct Sample { unix_s, silent, memory_bytes, keyspaces }
+    struct KeyspaceSample { name, availability, leads, staleness as staleness, outcomes }
     enum Availability: "availability" {
         0 = Nothing,
         1 = Reads,
@@ -70,26 +84,27 @@ mod staleness {
 
 #[cfg(test)]
 mod tests {
-    use super::{Availability, KeyspaceSample, Sample};
+    use super::{Availability, KeyspaceSample, OutcomeCounts, Sample};
     use quorate_types::codec::{Codec, Reader};
     use quorate_types::{Bytes, NodeId};
     use std::time::Duration;
 
     #[test]
     fn samples_survive_their_encoding_one_after_the_other() {
+        let mut outcomes =
+            OutcomeCounts { succeeded: 2, failed: 4, refused: 3, ..Default::default() };
+        outcomes.latencies.add(5, 2);
         let keyspace = KeyspaceSample {
             name: Bytes::from_static(b"orders"),
             availability: Availability::Reads,
             leads: 1,
             staleness: Some(Duration::from_millis(40)),
-            succeeded: 2,
-            refused: 3,
-            median: Duration::from_micros(4),
-            p99: Duration::from_micros(5),
+            outcomes,
         };
         let sample = Sample {
             unix_s: 1,
             silent: vec![NodeId(4)],
+            memory_bytes: 6,
             keyspaces: vec![keyspace, KeyspaceSample::default()],
         };
         let mut bytes = Vec::new();
