@@ -25,8 +25,8 @@ export const toBase64 = (text) => btoa(fromText(text));
 export const toText = (base64) => asText(atob(base64 ?? ""));
 
 /** Sends a request, and returns the JSON of the response.
- * @param {string} path @param {RequestInit} options */
-export async function send(path, options) {
+ * @param {string} path @param {RequestInit} options @param {(json: string) => any} parse */
+export async function send(path, options, parse = JSON.parse) {
   const response = await request(path, { signal: AbortSignal.timeout(TIMEOUT_MS), ...options }).catch(() => {
     throw new Refused("The node did not respond. If you were changing something, check whether it has changed.");
   });
@@ -36,7 +36,7 @@ export async function send(path, options) {
     signIn();
     throw new Refused("sign in first");
   }
-  if (response.ok) return JSON.parse(text);
+  if (response.ok) return parse(text);
   const { message, detail } = text.startsWith("{") ? JSON.parse(text) : { message: text, detail: "" };
   throw new Refused(message ?? detail, response.status);
 }

@@ -2,11 +2,20 @@
 // Keys and values. All requests go through the public HTTP API, with the rights of the user who has signed in.
 
 import { Refused, attempt, button, call, rangeOf } from "./api.js";
-import { editable, escaped, fromText, unescaped } from "./bytes.js";
-import { bytes, count, find, html } from "./draw.js";
-import { CHANGED, arg, bytesOf, etcd, etcdIf, hasLeader, isDenied, readable, redis, redisIf, searchRedis, siblings, unchanged } from "./keys.js";
+import { fromText, unescaped } from "./bytes.js";
+import { COLLECTIONS, Collection, around, readPage } from "./collections.js";
+import { acceptCommands } from "./commands.js";
+import { cancelDeletion, previewDeletion } from "./deletion.js";
+import { bytes, count, counted, find, html, note } from "./draw.js";
+import { VALUE_MAX, editor, shorten } from "./editor.js";
+import { expireEtcd, expireRedis, expiry, expiryForm } from "./expiry.js";
+import {
+  CHANGED, SCAN_COUNT, arg, bytesOf, etcd, etcdIf, groups, hasLeader, idOf, isDenied, isRedis, pairs, readable, redis, redisIf, searchRedis, siblings, unchanged,
+} from "./keys.js";
 import { manage } from "./keyspaces.js";
+import { Pattern } from "./pattern.js";
 import { request, showUser, user } from "./session.js";
+import { showTree, unselectFolder } from "./tree.js";
 
 /** @typedef {import("./api.js").Pair} Pair */
 /** @typedef {import("./bytes.js").Bytes} Bytes */
@@ -15,7 +24,7 @@ import { request, showUser, user } from "./session.js";
 /**
  * @typedef {object} Listing one search, and its rows
  * @property {Keyspace} keyspace
- * @property {Bytes} prefix
+ * @property {Pattern} pattern
  * @property {Map<string, HTMLElement>} rows by `idOf`
  * @property {AbortController} ended when another search begins
  * @property {boolean} isStopped by the user
@@ -27,12 +36,8 @@ import { request, showUser, user } from "./session.js";
 const PAGE = 100;
 /** Changes of other clients add no rows beyond this number. */
 const LIVE_ROWS_MAX = 2000;
-/** Longer values are shown in part, and cannot be edited here. */
-const VALUE_MAX = 100_000;
 /** A collection with more elements is not read as a whole, because that would delay other clients. */
 const COMPARED_MAX = 100_000;
-/** Longer names and elements are shown in part. */
-const CELL_MAX = 1000;
 /** The fields of a hash that holds siblings have names of this form. */
 const SIBLING = /^[\w-]{16}$/;
 const SIZE_ONLY = ". The page could not read all of it, so it notices only changes of its size";
@@ -48,19 +53,9 @@ let opened;
 
 const input = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (find(id));
 const selected = () => keyspaces.find(({ name }) => name === input("keyspace").value) ?? keyspaces[0];
-const isRedis = (/** @type {Keyspace} */ { data }) => data === "redis";
 const databases = () => input("database").value ? [Number(input("database").value)] : selected().databases;
-const idOf = (/** @type {Key} */ { database, name }) => `${database}/${name}`;
-const counted = (/** @type {number} */ size, /** @type {string} */ unit) => `${count(size)} ${size === 1 ? unit : `${unit.replace(/ry$/, "rie")}s`}`;
-const shorten = (/** @type {Bytes} */ all) => escaped(all.slice(0, CELL_MAX)) + (all.length > CELL_MAX ? `… (${bytes(all.length)})` : "");
 const nameOf = (/** @type {Key} */ { name }) => shorten(name) || "(empty name)";
 const placeOf = (/** @type {Key} */ { keyspace, database }) => `${isRedis(keyspace) ? `database ${database} of ` : ""}keyspace ${keyspace.name}`;
-
-/** @param {number} ms */
-function expiry(ms) {
-  const [size, unit] = ms < 120e3 ? [1e3, "s"] : ms < 7200e3 ? [60e3, "min"] : ms < 172_800e3 ? [3600e3, "h"] : [86_400e3, "days"];
-  return ms < 0 ? "never" : `in ${count(Math.round(ms / size))} ${unit}`;
-}
 
 /** Shows the row of a key, instead of its old one. etcd keys stay sorted.
  * @param {Listing} own @param {Key} key @param {string[]} cells */
@@ -86,9 +81,11 @@ function removeRow(key) {
 /** Begins a search. */
 function list() {
   listing?.ended.abort();
-  const [keyspace, prefix] = [selected(), unescaped(input("prefix").value)];
-  const search = searchRedis(keyspace, databases(), prefix);
-  listing = { keyspace, prefix, rows: new Map(), ended: new AbortController(), isStopped: false, next: "", search, found: [] };
+  cancelDeletion();
+  unselectFolder();
+  const [keyspace, pattern] = [selected(), new Pattern(input("prefix").value)];
+  const search = searchRedis(keyspace, databases(), pattern);
+  listing = { keyspace, pattern, rows: new Map(), ended: new AbortController(), isStopped: false, next: "", search, found: [] };
   const titles = isRedis(keyspace) ? ["Key", "Database", "Type", "Memory", "Expires"] : ["Key", "Version", "Changed at revision", "Lease"];
   find("columns").replaceChildren(...titles.map((title) => html("th", title)));
   find("keys").replaceChildren();
@@ -102,7 +99,7 @@ async function showPage(own) {
   own.isStopped = false;
   find("message").textContent = find("progress").textContent = "";
   find("more").hidden = true;
-  find("searching").hidden = !isRedis(own.keyspace);
+  find("searching").hidden = false;
   const page = (isRedis(own.keyspace) ? listRedis(own) : listEtcd(own)).catch(async (error) => {
     throw isDenied(error) ? await explainDenial(own) : error;
   });
@@ -124,15 +121,15 @@ async function showPage(own) {
 /** Says which keys the user may read. The key with exactly the name of the prefix may be one of them.
  * @param {Listing} own */
 async function explainDenial(own) {
-  const { keyspace, prefix } = own;
+  const { keyspace, pattern: { prefix } } = own;
   if (!isRedis(keyspace) && keyspace.name !== "default") return new Refused("Only users with the role root can use this keyspace.");
-  if (!isRedis(keyspace) && prefix) {
+  if (!isRedis(keyspace) && prefix && own.pattern.matches(prefix)) {
     const { kvs = [] } = await etcd(keyspace, "kv/range", { key: btoa(prefix), keys_only: true }).catch(() => ({}));
     kvs.forEach((/** @type {Pair} */ pair) => putEtcdRow(own, pair));
   }
   const ranges = await readable(user() ?? "").catch(() => []);
-  if (!prefix && ranges[0]?.start && own === listing) {
-    input("prefix").value = ranges[0].start;
+  if (!input("prefix").value && ranges[0]?.start && own === listing) {
+    input("prefix").value = Pattern.textOf(unescaped(ranges[0].start));
     list();
   }
   const permitted = ranges.length ? ` You may read ${ranges.slice(0, 10).map(({ words }) => words).join(", ")}.` : "";
@@ -145,22 +142,30 @@ const leaseOf = (/** @type {Pair} */ { lease = "0" }) => lease === "0" ? "" : Bi
 const putEtcdRow = (own, pair) =>
   putRow(own, { keyspace: own.keyspace, database: 0, name: atob(pair.key) }, [pair.version, pair.mod_revision, leaseOf(pair) || "–"]);
 
-/** Shows a page of etcd keys. Returns whether there are more.
+/** Searches until a page of etcd keys is full, or the user stops it. Returns whether there may be more.
  * @param {Listing} own */
 async function listEtcd(own) {
-  const [range, isFirst] = [rangeOf(own.prefix), !own.next];
-  const page = { ...range, key: isFirst ? range.key : btoa(own.next), limit: PAGE, keys_only: true };
-  const { header, kvs = [], more = false } = await etcd(own.keyspace, "kv/range", page);
-  kvs.forEach((/** @type {Pair} */ pair) => putEtcdRow(own, pair));
-  own.next = more ? `${atob(kvs.at(-1).key)}\0` : "";
-  if (isFirst) watch(own, header.revision);
-  return more;
+  const range = rangeOf(own.pattern.prefix);
+  for (let [left, limit] = [PAGE, PAGE]; left && !own.isStopped && own === listing; limit = SCAN_COUNT) {
+    const isFirst = !own.next;
+    const page = { ...range, key: isFirst ? range.key : btoa(own.next), limit, keys_only: true };
+    /** @type {{ header: { revision: string }, kvs?: Pair[], more?: boolean }} */
+    const { header, kvs = [], more = false } = await etcd(own.keyspace, "kv/range", page);
+    const matching = kvs.filter(({ key }) => own.pattern.matches(atob(key)));
+    matching.slice(0, left).forEach((pair) => putEtcdRow(own, pair));
+
+    own.next = matching.length > left ? atob(matching[left].key) : more ? `${atob(kvs[kvs.length - 1].key)}\0` : "";
+    left = Math.max(0, left - matching.length);
+    if (isFirst) watch(own, header.revision);
+    if (!own.next) return false;
+  }
+  return true;
 }
 
 /** Shows changes as they happen, until other keys are listed.
  * @param {Listing} own @param {string} revision what the list shows */
 async function watch(own, revision) {
-  const body = JSON.stringify({ create_request: { ...rangeOf(own.prefix), start_revision: String(BigInt(revision) + 1n) } });
+  const body = JSON.stringify({ create_request: { ...rangeOf(own.pattern.prefix), start_revision: String(BigInt(revision) + 1n) } });
   try {
     const headers = { "quorate-keyspace": own.keyspace.name };
     const response = await request("/v3/watch", { method: "POST", headers, body, signal: own.ended.signal });
@@ -184,6 +189,7 @@ function showChange(own, { type, kv }) {
     find("facts").textContent = type === "DELETE" ? "It was deleted meanwhile." : `It was changed meanwhile, at revision ${kv.mod_revision}. Open it again to see the new value.`;
   }
   if (type === "DELETE") return removeRow(key);
+  if (!own.pattern.matches(key.name)) return;
   const isNew = !own.rows.has(idOf(key));
   if (isNew && own.next && key.name >= own.next) return;
   if (isNew && own.rows.size >= LIVE_ROWS_MAX) {
@@ -206,10 +212,6 @@ async function putRedisRows(own, keys) {
   }
 }
 
-/** Keys by their database.
- * @param {Key[]} keys @returns {[number, Key[]][]} */
-const groups = (keys) => [...new Set(keys.map(({ database }) => database))].map((number) => [number, keys.filter(({ database }) => database === number)]);
-
 /** Searches until a page of Redis keys is full, or the user stops it. Returns whether there may be more.
  * @param {Listing} own */
 async function listRedis(own) {
@@ -227,37 +229,18 @@ async function listRedis(own) {
   return true;
 }
 
-/** @param {string} text */
-function note(text) {
-  const element = html("p", text);
-  element.className = "quiet";
-  return element;
-}
-
-/** A field with a value. `read` returns its bytes. Only the start of a long value is shown, and it cannot be changed.
- * @param {Bytes} value */
-function editor(value) {
-  const isWhole = value.length <= VALUE_MAX;
-  const shown = editable(value.slice(0, VALUE_MAX));
-  const field = /** @type {HTMLTextAreaElement} */ (html("textarea"));
-  field.value = shown.text;
-  field.spellcheck = false;
-  field.readOnly = !isWhole;
-  field.setAttribute("aria-label", "Value");
-  field.rows = Math.min(20, Math.max(4, shown.text.split("\n").length + 1, Math.ceil(shown.text.length / 60)));
-  const hint = isWhole ? shown.note : `These are the first ${bytes(VALUE_MAX)}. Use a client to read or change the whole value.`;
-  return { nodes: hint ? [field, note(hint)] : [field], read: () => shown.read(field.value), isWhole };
-}
-
-/** @param {Key} key @param {string} info @param {(Node | string)[]} content @param {Node[]} actions */
-function detail(key, info, content, actions, title = nameOf(key)) {
+/** @param {Key} key @param {string} info @param {(Node | string)[]} content @param {Node[]} actions @param {Node} [lifetime] */
+function detail(key, info, content, actions, lifetime, title = nameOf(key)) {
   // The user has opened another key meanwhile.
   if (key !== opened) return;
   find("key").textContent = title;
   find("facts").textContent = info;
   find("content").replaceChildren(...content, ...hasLeader(key.keyspace) ? [] : [note(NOT_ATOMIC)]);
   find("actions").replaceChildren(...actions);
+  find("lifetime").replaceChildren(lifetime ?? "");
   find("detail").hidden = false;
+  // On a narrow screen, it is below a long list.
+  find("detail").scrollIntoView({ block: "nearest" });
 }
 
 function close() {
@@ -283,15 +266,26 @@ function missing(key) {
   return new Refused(`${nameOf(key)} no longer exists.`);
 }
 
-/** A button that writes a key, and then shows it as it is now.
- * @param {Key} key @param {() => Promise<unknown>} write */
+/** Shows a key as it is after a change. The change counts even if the key cannot be read now.
+ * @param {Key} key */
+async function refresh(key) {
+  const isListed = listing?.keyspace === key.keyspace && isRedis(key.keyspace) && listing.pattern.matches(key.name);
+  await Promise.allSettled([key === opened && open(key), listing && isListed && putRedisRows(listing, [key])]);
+}
+
+/** @param {Key} key @param {() => Promise<unknown>} write */
 const saveButton = (key, write, text = "Save") => button(text, async () => {
   await write();
-  const isListed = listing?.keyspace === key.keyspace && isRedis(key.keyspace) && key.name.startsWith(listing.prefix);
-  // The key is saved even if it cannot be read now.
-  await Promise.allSettled([key === opened && open(key), listing && isListed && putRedisRows(listing, [key])]);
+  await refresh(key);
   return `${nameOf(key)} is saved.`;
 }, "main");
+
+/** @param {Key} key @param {boolean} expires @param {(seconds: number | null) => Promise<void>} set */
+const expiryOf = (key, expires, set) => expiryForm(expires, async (seconds) => {
+  await set(seconds);
+  await refresh(key);
+  return `${nameOf(key)} ${seconds === null ? "no longer expires" : `expires ${expiry(seconds * 1000)}`}.`;
+});
 
 /** A button that asks first. `content` says what the key holds.
  * @param {Key} key @param {string} content @param {() => Promise<unknown>} remove */
@@ -313,21 +307,19 @@ async function openEtcd(key) {
   const save = saveButton(key, () => etcdIf(key, pair.mod_revision, { request_put: { key: name, value: btoa(read()), ignore_lease: true } }));
   const lease = leaseOf(pair) && `, with lease ${leaseOf(pair)}`;
   const remove = deleteButton(key, counted(value.length, "byte") + lease, () => etcdIf(key, pair.mod_revision, { request_delete_range: { key: name } }));
-  const info = `${counted(value.length, "byte")}${lease}. Version ${pair.version}, created at revision ${pair.create_revision}, changed at ${pair.mod_revision}.`;
+  const { TTL } = lease ? await etcd(key.keyspace, "lease/timetolive", { ID: pair.lease }).catch(() => ({})) : { TTL: undefined };
+  const expires = TTL > 0 ? ` It expires ${expiry(TTL * 1000)}, unless a client renews the lease.` : "";
+  const info = `${counted(value.length, "byte")}${lease}.${expires} Version ${pair.version}, created at revision ${pair.create_revision}, changed at ${pair.mod_revision}.`;
+  const lifetime = expiryOf(key, Boolean(lease), async (seconds) => {
+    const question = `Take ${nameOf(key)} from its lease?\n\nIf it is a lock or a registration, it will no longer end with its client.`;
+    if (lease && !confirm(question)) throw new Refused("Nothing was changed.");
+    await expireEtcd(key, pair.mod_revision, seconds);
+  });
   if (key === opened) find("detail").dataset.revision = pair.mod_revision;
-  detail(key, info, nodes, isWhole ? [save, remove] : [remove]);
+  detail(key, info, nodes, isWhole ? [save, remove] : [remove], lifetime);
 }
 
-/** For each type: its name, what it consists of, the command that counts that, those that read its start and all of it, and its columns.
- * @type {Record<string, { name: string, unit: string, size: string, read: (string | number)[], all: (string | number)[], titles: string[] }>} */
-const TYPES = {
-  string: { name: "string", unit: "byte", size: "STRLEN", read: ["GETRANGE", 0, VALUE_MAX], all: ["GET"], titles: [] },
-  list: { name: "list", unit: "element", size: "LLEN", read: ["LRANGE", 0, PAGE - 1], all: ["LRANGE", 0, -1], titles: ["Position", "Element"] },
-  set: { name: "set", unit: "member", size: "SCARD", read: ["SSCAN", 0, "COUNT", PAGE], all: ["SMEMBERS"], titles: ["Member"] },
-  zset: { name: "sorted set", unit: "member", size: "ZCARD", read: ["ZREVRANGE", 0, PAGE - 1, "WITHSCORES"], all: ["ZREVRANGE", 0, -1, "WITHSCORES"], titles: ["Member", "Score"] },
-  hash: { name: "hash", unit: "field", size: "HLEN", read: ["HSCAN", 0, "COUNT", PAGE], all: ["HGETALL"], titles: ["Field", "Value"] },
-  stream: { name: "stream", unit: "entry", size: "XLEN", read: ["XREVRANGE", "+", "-", "COUNT", PAGE], all: ["XRANGE", "-", "+"], titles: ["ID", "Fields"] },
-};
+const STRING = { name: "string", unit: "byte", size: "STRLEN", all: ["GET"] };
 
 /** What is deleted together with a hash that has the rules of a leaderboard.
  * @param {Key} key */
@@ -342,34 +334,41 @@ async function openRedis(key) {
   const name = arg(key.name);
   const [type, ttl] = await redis(key, ["TYPE", name], ["PTTL", name]);
   if (type === "none") throw missing(key);
-  const kind = TYPES[type];
+  const kind = type === "string" ? STRING : COLLECTIONS[type];
   if (!kind) throw new Refused(`Values of the type ${type} are not shown here.`);
+
   // The digest is taken first, so that it is not newer than what the page shows.
   const isCompared = type === "string" || (await redis(key, [kind.size, name]))[0] <= COMPARED_MAX;
   const whole = isCompared ? await unchanged(key, [kind.all[0], name, ...kind.all.slice(1)]).catch(() => undefined) : undefined;
-  const [size, found] = await redis(key, [kind.size, name], [kind.read[0], name, ...kind.read.slice(1)]);
+  const [size] = await redis(key, [kind.size, name]);
   /** @type {import("./keys.js").Comparison[]} */
   const compare = [{ command: ["TYPE", name], result: type }, { command: [kind.size, name], result: size }, ...whole ? [whole] : []];
   const content = `a ${kind.name} with ${counted(size, kind.unit)}`;
   const info = `A${content.slice(1)}, in database ${key.database}. ${ttl < 0 ? "It does not expire" : `It expires ${expiry(ttl)}`}.`;
-  const rows = type === "string" ? [] : rowsOf(type, found);
-  const scores = type === "hash" && rows.some(([field]) => field.endsWith("quorate:leaderboard")) ? await scoresOf(key) : "";
-  const remove = deleteButton(key, content + scores + (whole ? "" : SIZE_ONLY), () => redisIf(key, compare, ["DEL", name]));
+  const removal = (scores = "") => deleteButton(key, content + scores + (whole ? "" : SIZE_ONLY), () => redisIf(key, compare, [["DEL", name]]));
+  const lifetime = expiryOf(key, ttl >= 0, (seconds) => expireRedis(key, seconds));
+
   if (type === "string") {
+    const [found] = await redis(key, ["GETRANGE", name, 0, VALUE_MAX]);
     const { nodes, read, isWhole } = editor(bytesOf(found));
     compare.push({ command: ["GETRANGE", name, 0, VALUE_MAX], result: found });
-    const save = saveButton(key, () => redisIf(key, compare, ["SET", name, arg(read()), "KEEPTTL"]));
-    return detail(key, info, nodes, isWhole ? [save, remove] : [remove]);
+    const save = saveButton(key, () => redisIf(key, compare, [["SET", name, arg(read()), "KEEPTTL"]]));
+    return detail(key, info, nodes, isWhole ? [save, removal()] : [removal()], lifetime);
   }
-  const hasSiblings = type === "hash" && !hasLeader(key.keyspace) && rows.length === size && rows.every(([field]) => SIBLING.test(field));
-  if (hasSiblings) return openSiblings(key, remove);
-  const part = rows.length < size ? [note(`The table shows ${count(rows.length)} of them.`)] : [];
-  detail(key, info, [table(kind.titles, rows), ...part, ...(type === "zset" ? [around(key)] : [])], [remove]);
+
+  const page = await readPage(key, COLLECTIONS[type]);
+  const fields = type === "hash" ? page.elements.map(([field]) => field) : [];
+  const hasSiblings = !hasLeader(key.keyspace) && fields.length === size && fields.every((field) => SIBLING.test(field));
+  if (hasSiblings) return openSiblings(key, removal(), lifetime);
+  // Only the commands for leaderboards may change their rules.
+  const scores = fields.some((field) => field.endsWith("quorate:leaderboard")) ? await scoresOf(key) : "";
+  const table = new Collection(key, type, scores ? undefined : () => refresh(key)).show(page);
+  detail(key, info, [...table, ...(type === "zset" ? [around(key)] : [])], [removal(scores)], scores ? undefined : lifetime);
 }
 
 /** Shows concurrent values of a key. One of them, or a new one, can replace them.
- * @param {Key} key @param {Node} remove */
-async function openSiblings(key, remove) {
+ * @param {Key} key @param {Node} remove @param {Node} lifetime */
+async function openSiblings(key, remove, lifetime) {
   const { siblings: found, context } = await siblings(key);
   /** @type {Bytes[]} */
   const values = found.map((/** @type {{ value?: string, value_base64: string }} */ { value, value_base64 }) => value === undefined ? atob(value_base64) : fromText(value));
@@ -381,67 +380,14 @@ async function openSiblings(key, remove) {
     await siblings(key, { method: "PUT", headers: { "quorate-context": context }, body });
   }, values.length > 1 ? "Replace all with this" : "Save");
   const info = values.length > 1 ? `${values.length} siblings: values that were written at the same time.` : "One value, no other siblings.";
-  detail(key, info, [html("ul", ...values.map((value) => html("li", shorten(value)))), ...nodes], isWhole ? [merge, remove] : [remove]);
-}
-
-/** Pairs from a reply that has them one after the other, or as pairs.
- * @param {any[]} items @returns {any[][]} */
-const pairs = (items) => Array.isArray(items[0]) ? items
-  : Array.from({ length: items.length / 2 }, (_, at) => [items[2 * at], items[2 * at + 1]]);
-
-/** @param {any} cell */
-const cellText = (cell) => shorten(bytesOf(cell));
-
-/** The elements in the reply to the `read` command of a type.
- * @param {string} type @param {any} found @returns {string[][]} */
-function rowsOf(type, found) {
-  /** @type {any[]} */
-  const elements = type === "set" || type === "hash" ? found[1] : found;
-  if (type === "stream") return elements.map(([id, fields]) => [id, pairs(fields).map((pair) => pair.map(cellText).join(": ")).join(", ")]);
-  const rows = type === "zset" || type === "hash" ? pairs(elements) : elements.map((element, at) => type === "list" ? [at, element] : [element]);
-  return rows.map((row) => row.map(cellText));
-}
-
-/** @param {string[]} titles @param {string[][]} rows */
-function table(titles, rows) {
-  const head = html("thead", html("tr", ...titles.map((title) => html("th", title))));
-  const box = html("div", html("table", head, html("tbody", ...rows.map((row) => html("tr", ...row.map((cell) => html("td", cell)))))));
-  box.className = "scrolls elements";
-  box.tabIndex = 0;
-  return box;
-}
-
-/** A search for the neighbors of a member in a leaderboard.
- * @param {Key} key */
-function around(key) {
-  const name = /** @type {HTMLInputElement} */ (html("input"));
-  name.placeholder = "member";
-  name.setAttribute("aria-label", "Member");
-  const result = html("div");
-  const form = html("form", "Rank of ", name, " ", html("button", "Show"), result);
-  form.onsubmit = (event) => {
-    event.preventDefault();
-    attempt(async () => {
-      const member = unescaped(name.value);
-      const [rank] = await redis(key, ["ZREVRANK", arg(key.name), arg(member)]);
-      if (rank === null) throw new Refused(`${name.value} is not in ${nameOf(key)}.`);
-      const first = Math.max(0, rank - 5);
-      const [found] = await redis(key, ["ZREVRANGE", arg(key.name), first, rank + 5, "WITHSCORES"]);
-      result.replaceChildren(html("ul", ...pairs(found).map(([other, score], at) => {
-        const row = html("li", `${count(first + at + 1)}. ${cellText(other)}: ${score}`);
-        row.classList.toggle("own", bytesOf(other) === member);
-        return row;
-      })));
-    });
-  };
-  return form;
+  detail(key, info, [html("ul", ...values.map((value) => html("li", shorten(value)))), ...nodes], isWhole ? [merge, remove] : [remove], lifetime);
 }
 
 /** A form for a new key. */
 function add() {
   const key = opened = { keyspace: selected(), database: databases()[0] ?? 0, name: "" };
   const name = /** @type {HTMLInputElement} */ (html("input"));
-  name.value = input("prefix").value;
+  name.value = input("prefix").value.split(/[*?]/)[0];
   name.setAttribute("aria-label", "Key");
   const { nodes, read } = editor("");
   const save = saveButton(key, async () => {
@@ -449,19 +395,39 @@ function add() {
     key.name = unescaped(name.value);
     const exists = `Nothing was changed, because ${nameOf(key)} exists already.`;
     if (!isRedis(key.keyspace)) return etcdIf(key, "0", { request_put: { key: btoa(key.name), value: btoa(read()) } }, exists);
-    return redisIf(key, [{ command: ["EXISTS", arg(key.name)], result: 0 }], ["SET", arg(key.name), arg(read())], exists);
+    return redisIf(key, [{ command: ["EXISTS", arg(key.name)], result: 0 }], [["SET", arg(key.name), arg(read())]], exists);
   });
   find("detail").dataset.revision = "";
-  const info = isRedis(key.keyspace) ? `A string in ${placeOf(key)}. Other types need a Redis client.` : `In ${placeOf(key)}.`;
-  detail(key, info, [name, ...nodes], [save], "New key");
+  const info = isRedis(key.keyspace) ? `A string in ${placeOf(key)}. For other types, run a command such as HSET.` : `In ${placeOf(key)}.`;
+  detail(key, info, [name, ...nodes], [save], undefined, "New key");
   name.focus();
+}
+
+/** Shows the keys and the folders of the selected databases. */
+function selectDatabase() {
+  const [keyspace, [database]] = [selected(), databases()];
+  input("command").disabled = !isRedis(keyspace);
+  input("command").placeholder = isRedis(keyspace) ? "such as HGETALL session:7" : "Select a keyspace with Redis data first.";
+  find("place").textContent = isRedis(keyspace) ? ` in database ${database}` : "";
+  showTree(keyspace, databases(), (prefix) => {
+    input("prefix").value = Pattern.textOf(prefix);
+    list();
+  });
+  return list();
+}
+
+async function deleteMatching() {
+  if (!input("prefix").value) throw new Refused("Enter a pattern first, such as tmp:*. The page then shows which keys it would delete.");
+  // The list must not show another search than the preview.
+  list();
+  return previewDeletion(selected(), databases(), new Pattern(input("prefix").value), selectDatabase);
 }
 
 function selectKeyspace() {
   const numbers = selected().databases;
   find("database").replaceChildren(new Option("all", ""), ...numbers.map((number) => new Option(String(number))));
   find("databases").hidden = numbers.length < 2;
-  return list();
+  return selectDatabase();
 }
 
 async function loadKeyspaces() {
@@ -484,7 +450,13 @@ find("search").onsubmit = (event) => {
   list();
 };
 find("keyspace").onchange = selectKeyspace;
-find("database").onchange = list;
+find("database").onchange = selectDatabase;
+find("delete").onclick = () => attempt(deleteMatching);
+find("all").onclick = () => {
+  input("prefix").value = "";
+  selectDatabase();
+};
+acceptCommands(() => ({ keyspace: selected(), database: databases()[0] }));
 find("more").onclick = () => listing && showPage(listing);
 find("stop").onclick = () => listing && (listing.isStopped = true);
 find("add").onclick = add;

@@ -39,6 +39,9 @@ export function tag(name, attributes, ...children) {
   return element;
 }
 
+/** @param {string} text */
+export const note = (text) => tag("p", { class: "quiet" }, text);
+
 /**
  * Says what an element stands for. `update` keeps the event handlers of an element, so the key must contain all
  * that they depend on.
@@ -100,7 +103,7 @@ const numbers = new Intl.NumberFormat("en");
 export const count = (/** @type {number} */ value) => numbers.format(value);
 
 /** @param {number} value @param {string} noun */
-export const counted = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
+export const counted = (value, noun) => `${count(value)} ${value === 1 ? noun : `${noun.replace(/ry$/, "rie")}s`}`;
 
 /** The first names, and how many others there are.
  * @param {(string | number)[]} names */

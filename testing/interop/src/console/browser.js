@@ -40,6 +40,21 @@ async function isAccessible(page) {
   if (words.length) throw new Error(`${page.url()} is not accessible:\n${words.join("\n")}`);
 }
 
+/** Checks a page when it is narrow and dark, and when it is wide and light. It leaves a screenshot of each for people. */
+async function looksRight(page, name) {
+  const usual = page.viewport();
+  for (const [scheme, width] of [["dark", 390], ["light", 1320]]) {
+    await page.emulateMediaFeatures([{ name: "prefers-color-scheme", value: scheme }]);
+    await page.setViewport({ width, height: 900 });
+    await page.waitForFunction(() => document.documentElement.scrollWidth <= innerWidth, WAIT).catch((cause) => {
+      throw new Error(`${name} is wider than ${width} pixels`, { cause });
+    });
+    await isAccessible(page);
+    await page.screenshot({ path: `${name}-${scheme}.png`, fullPage: true });
+  }
+  await page.setViewport(usual);
+}
+
 /** Takes the tour, and checks that the cluster does what each lesson says. */
 async function tour(page) {
   const lessons = await page.evaluate(async () => (await fetch("lessons.json")).json());
@@ -159,6 +174,37 @@ class DataPage {
     return this.save(value);
   }
 
+  /** Clicks the first element below `scope` that contains this text, as soon as there is one. */
+  async choose(scope, text) {
+    await this.until((scope, text) => {
+      const found = [...document.querySelectorAll(scope)].find((element) => element.textContent.includes(text));
+      (found?.querySelector("button") ?? found)?.click();
+      return found;
+    }, scope, text);
+  }
+
+  /** Runs a line in the command box, and returns what the page shows for it. */
+  async run(line) {
+    await this.fill("#command", line);
+    await this.page.$eval("#run", (form) => form.requestSubmit());
+    await this.until(() => document.querySelector("#replies pre").textContent !== "…");
+    return this.text("#replies pre");
+  }
+
+  /** Opens the preview of a deletion, and returns its text. */
+  async preview(pattern) {
+    await this.fill("#prefix", pattern);
+    await this.page.$eval("#delete", (button) => button.click());
+    await this.page.waitForSelector("#deletion:not([hidden]) .danger", WAIT);
+    return this.text("#deletion");
+  }
+
+  /** Confirms the preview, and waits for this message. */
+  async confirm(text) {
+    await this.page.$eval("#deletion .danger", (button) => button.click());
+    await shows(this.page, "message", text);
+  }
+
   /** Presses Delete, and returns the question. */
   async remove(agrees) {
     const asked = new Promise((asked) => this.page.once("dialog", async (dialog) => {
@@ -195,7 +241,7 @@ async function editsEtcdKeys(data) {
 
 async function editsRedisKeys(data) {
   await data.redis(["MSET", "java:\xac\xed", "1", "a[b]*\\n", "1", "ab", "1", "app/a", "1"]);
-  await data.openKey("redis", "a[b]*\\", "a[b]*\\n");
+  await data.openKey("redis", "a[b]\\x2a\\", "a[b]*\\n");
   await data.page.select("#database", "15");
   await data.openKey("redis", "java:\\xac", "java:\\xac\\xed");
   await data.redis(["SET", "java:\xac\xed", "2"]);
@@ -258,13 +304,161 @@ async function asksBeforeDeleting(data) {
   match(await data.remove(false), /leaderboard with 1 player/);
 }
 
+/** An operator finds a session in the tree, and corrects one of its fields while the application changes another. */
+async function correctsSession(data) {
+  const cart = (quantity) => `{"order":248480010225057793,"price":1.10,"items":[{"name":"a, \\"b\\"","quantity":${quantity}}],"notes":{}}`;
+  await data.redis(["HSET", "session:web:ann", "cart", cart(1), "seen", "1"]);
+  await data.redis(["EXPIRE", "session:web:ann", "3600"]);
+  await data.redis(["HEXPIRE", "session:web:ann", "1800", "FIELDS", "1", "cart"]);
+  await data.redis(["MSET", "session:web:bob", "1", "session:app/eve", "1"]);
+  await data.page.$eval("#all", (button) => button.click());
+  await data.choose("#tree summary", "session: 3");
+  await shows(data.page, "tree", "app/ 1");
+  await data.choose("#tree summary", "web: 2");
+  deepEqual((await data.found()).sort(), ["session:web:ann", "session:web:bob"]);
+
+  await data.choose("#keys tr", "session:web:ann");
+  await shows(data.page, "key", "session:web:ann");
+  await data.choose(".elements tr", "cart");
+  const shown = await data.text("#element textarea");
+  match(shown, /^{\n {2}"order": 248480010225057793,\n {2}"price": 1\.10,\n/);
+  await looksRight(data.page, "data");
+  await data.fill("#element textarea", shown.replace("{}", "{"));
+  match(await data.press("#element .main"), /Nothing was changed, because the value is not JSON/);
+  await data.redis(["HSET", "session:web:ann", "seen", "2"]);
+  await data.fill("#element textarea", shown.replace('"quantity": 1', '"quantity": 2'));
+  match(await data.press("#element .main"), /The field is saved/);
+  deepEqual(await data.redis(["HMGET", "session:web:ann", "cart", "seen"]), [cart(2), "2"]);
+  ok(await data.redis(["TTL", "session:web:ann"]) > 1800);
+  ok((await data.redis(["HTTL", "session:web:ann", "FIELDS", "1", "cart"]))[0] > 0);
+
+  await data.choose(".elements tr", "seen");
+  await data.redis(["HSET", "session:web:ann", "seen", "3"]);
+  match(await data.press("#element .main"), /Nothing was changed/);
+  deepEqual(await data.redis(["HGET", "session:web:ann", "seen"]), "3");
+}
+
+async function editsCollections(data) {
+  const submit = async (first, value) => {
+    if (first) await data.fill("#element input", first);
+    await data.fill("#element textarea", value);
+    return data.press("#element .main");
+  };
+  const add = async (first, value) => {
+    await data.choose("#content .row > button", "New ");
+    return submit(first, value);
+  };
+  const remove = async (row) => {
+    await data.choose(".elements tbody tr", row);
+    data.page.once("dialog", (dialog) => dialog.accept());
+    match(await data.press("#element .row button:nth-last-child(2)"), /is removed/);
+  };
+  // What to create, the row to change and its new value, the new element, the row to remove, and the result.
+  for (const [create, [row, value], added, removed, read, expect] of [
+    [["RPUSH", "my-list", "a", "b", "a"], ["1b", "c"], ["", "d"], "2a", ["LRANGE", "0", "-1"], ["a", "c", "d"]],
+    [["SADD", "my-set", "aa", "bb"], ["bb", "cc"], ["", "dd"], "aa", ["SMISMEMBER", "aa", "bb", "cc", "dd"], [0, 0, 1, 1]],
+    [["ZADD", "my-zset", "1", "aa", "2", "bb"], ["bb", "2.5"], ["cc", "3"], "aa", ["ZMSCORE", "aa", "bb", "cc"], [null, "2.5", "3"]],
+    [["HSET", "my-hash", "aa", "1", "bb", "2"], ["bb", "3"], ["cc", "4"], "aa", ["HMGET", "aa", "bb", "cc"], [null, "3", "4"]],
+    [["XADD", "my-stream", "1-1", "aa", "1"], [], ["bb", "2"], "aa: 1", ["XLEN"], 1],
+  ]) {
+    await data.redis(create);
+    await data.openKey("redis", create[1]);
+    if (row) {
+      await data.choose(".elements tbody tr", row);
+      match(await submit("", value), /is saved/);
+    }
+    match(await add(...added), /is added/);
+    await remove(removed);
+    deepEqual(await data.redis([read[0], create[1], ...read.slice(1)]), expect);
+  }
+  await data.openKey("redis", "my-hash");
+  match(await add("bb", "5"), /exists already/);
+
+  await data.redis(["ZADD", "my-zset", ...Array.from({ length: 250 }, (_, at) => [`${at}`, `player-${at}`]).flat()]);
+  await data.openKey("redis", "my-zset");
+  await data.choose(".elements p", "More");
+  await data.until(() => document.querySelectorAll(".elements tbody tr").length === 200);
+  await data.page.$eval("#filter", (field) => { field.value = "*-?7"; field.form.requestSubmit(); });
+  await data.until(() => document.querySelectorAll(".elements tbody tr").length === 9);
+}
+
+async function editsTimesToLive(data) {
+  const expire = async (minutes) => {
+    await data.fill("#expiry input", minutes);
+    return data.press("#expiry button");
+  };
+  await data.redis(["SET", "token", "1"]);
+  await data.openKey("redis", "token");
+  match(await expire("30"), /token expires in 30 min/);
+  deepEqual(Math.ceil(await data.redis(["TTL", "token"]) / 600), 3);
+  match(await data.press("#expiry button:last-child"), /no longer expires/);
+  deepEqual(await data.redis(["TTL", "token"]), -1);
+
+  const key = btoa("token");
+  const stored = async () => (await data.post("/v3/kv/range", { key })).kvs[0];
+  await data.post("/v3/kv/put", { key, value: btoa("1") });
+  await data.openKey("default", "token");
+  match(await expire("30"), /token expires in 30 min/);
+  deepEqual((await data.post("/v3/lease/timetolive", { ID: (await stored()).lease })).grantedTTL, "1800");
+  data.page.once("dialog", (dialog) => dialog.accept());
+  match(await data.press("#expiry button:last-child"), /no longer expires/);
+  const { value, lease } = await stored();
+  deepEqual([atob(value), lease], ["1", undefined]);
+}
+
+/** An operator deletes `tmp:*`. Only keys that the preview has counted are deleted. */
+async function deletesByPattern(data) {
+  const names = Array.from({ length: 1200 }, (_, at) => `tmp:${at}`);
+  await data.redis(["MSET", ...[...names, "tmp:\xff", "tmpl", "my:tmp:1"].flatMap((name) => [name, "1"])]);
+  await data.redis(["SET", "tmp:other-database", "1"], 14);
+  await data.search("redis", "tmp:1?9");
+  await data.page.select("#database", "15");
+  deepEqual((await data.found()).length, 10);
+  match(await data.preview("tmp:*"), /Delete 1,201 keys matching tmp:\* from keyspace redis\?1,201 in database 15\./);
+  await looksRight(data.page, "deletion");
+  await data.confirm("Nothing was deleted. Type 1201 first.");
+  await data.redis(["SET", "tmp:later", "1"]);
+  await data.fill("#deletion input", "1201");
+  await data.confirm("Deleted 1,201 keys.");
+  deepEqual((await data.redis(["KEYS", "*tmp*"])).sort(), ["my:tmp:1", "tmp:later", "tmpl"]);
+  deepEqual(await data.redis(["EXISTS", "tmp:other-database"], 14), 1);
+
+  // The folder has more keys than one request of the tree reads.
+  const put = (name) => ({ request_put: { key: btoa(name) } });
+  for (let at = 0; at < names.length; at += 100) await data.post("/v3/kv/txn", { success: names.slice(at, at + 100).map(put) });
+  await data.post("/v3/kv/txn", { success: [put("/a/b"), put("zone/a")] });
+  await data.search("default", "*:?99");
+  deepEqual(await data.found(), [1, 2, 3, 4, 5, 6, 7, 8, 9].map((digit) => `tmp:${digit}99`));
+  await shows(data.page, "tree", "/a/ 1tmp: 1,200zone/ 1");
+  match(await data.preview("tmp:*5"), /Delete 120 keys/);
+  await data.post("/v3/kv/put", { key: btoa("tmp:15"), value: btoa("changed") });
+  await data.confirm("Deleted 119 of 120 keys.");
+  await shows(data.page, "tree", "tmp: 1,081");
+  await data.until(() => document.querySelector("#keys").textContent.startsWith("tmp:15"));
+  deepEqual(await data.found(), ["tmp:15"]);
+}
+
+async function runsCommands(data) {
+  await data.search("redis", "box");
+  await data.page.select("#database", "15");
+  deepEqual(await data.run(`rpush box "a b\\x00" 'c "d"' ä`), "(integer) 3");
+  deepEqual(await data.run("LRANGE box 0 -1"), '1) a b\\x00\n2) c "d"\n3) ä');
+  deepEqual(await data.run("INCRBY box-id 248480010225057793"), "(integer) 248480010225057793");
+  match(await data.run("GET box"), /^WRONGTYPE/);
+  match(await data.run('DEL "box'), /quotes do not match/);
+  data.page.once("dialog", (dialog) => dialog.dismiss());
+  match(await data.run("flushall"), /was not sent/);
+  deepEqual(await data.redis(["LLEN", "box"]), 3);
+}
+
 /** Small steps make a search among a thousand keys as long as one among 200,000. */
 async function searchesAllKeys(data) {
   await data.redis(["MSET", ...Array.from({ length: 1000 }, (_, id) => [`user:${id}:name`, "x"]).flat()]);
   await data.page.evaluate(() => {
     const { fetch } = window;
     window.fetch = (path, options) => {
-      if (!String(options.body).includes("SCAN")) return fetch(path, options);
+      // The tree scans with other patterns.
+      if (!String(options.body).includes(btoa("user:99*"))) return fetch(path, options);
       if (++window.steps === 3) document.querySelector("#stop").click();
       return fetch(path, { ...options, body: options.body.replace(/"COUNT",\d+/, '"COUNT",10') });
     };
@@ -293,6 +487,15 @@ async function editsWithoutLeader(data) {
   await data.openKey("cart", "note");
   await redis("DEL", "note");
   match(await data.save(), /Nothing was changed/);
+
+  await redis("HSET", "basket", "apples", "1");
+  await data.openKey("cart", "basket");
+  await data.choose(".elements tr", "apples");
+  await data.fill("#element textarea", "2");
+  match(await data.press("#element .main"), /is saved/);
+  deepEqual(await redis("HGET", "basket", "apples"), "2");
+  await data.preview("bask*");
+  await data.confirm("Deleted 1 key.");
 
   await fetch(`${data.node}/v1/keyspaces/cart/siblings/document`, { method: "PUT", body: "a\r\nb" });
   await redis("EXPIRE", "document", "3600");
@@ -325,11 +528,16 @@ async function showsOnePrefix(data) {
   await data.page.$eval("#sign-in button", (button) => button.click());
   await data.until(() => document.querySelector("#prefix")?.value === "app/");
   await data.openKey("redis", "app/", "app/a");
+  await data.page.select("#database", "15");
+  await data.openKey("redis", "app/", "app/a");
   match(await data.save("2"), /is saved/);
   await data.search("redis", "a");
   // `SCAN` leaves out the other keys that begin with "a". A range of etcd keys is refused as a whole.
   deepEqual(await data.found(), ["app/a"]);
+  deepEqual(await data.run("GET app/a"), "2");
+  match(await data.run("GET ab"), /^NOPERM/);
   await data.search("default", "a");
+  await shows(data.page, "tree", "app/");
   deepEqual(await data.found(), []);
   match(await data.text("#message"), /no permission .* You may read keys that begin with app\//);
 }
@@ -504,7 +712,10 @@ async function main(browser) {
   await shows(overview, "keyspaces", "balance");
   await isAccessible(overview);
   const data = await DataPage.open(browser, single);
-  for (const check of [editsEtcdKeys, editsRedisKeys, keepsValues, asksBeforeDeleting, searchesAllKeys, editsWithoutLeader]) await check(data);
+  for (const check of [editsEtcdKeys, editsRedisKeys, keepsValues, asksBeforeDeleting]) await check(data);
+  for (const check of [correctsSession, editsCollections, editsTimesToLive, deletesByPattern, runsCommands]) await check(data);
+  console.log("console: corrects a field of a session, deletes tmp:*, and runs commands");
+  for (const check of [searchesAllKeys, editsWithoutLeader]) await check(data);
   await showsFindings(browser, single);
   await data.page.bringToFront();
   await createsAndDeletes(data);
