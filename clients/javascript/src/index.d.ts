@@ -87,6 +87,7 @@ export interface Filters {
   needs_operator?: boolean;
   because?: string;
   older_than_s?: number;
+  newer_than_s?: number;
   search?: string;
   /** The `next` of the page before. */
   after?: string | null;

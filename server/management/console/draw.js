@@ -88,6 +88,17 @@ export function find(id) {
   return element;
 }
 
+/** @param {string} id @param {HTMLElement[]} rows @param {number} columns @param {string} nothing what the table says if it is empty */
+export function fill(id, rows, columns, nothing) {
+  const cell = /** @type {HTMLTableCellElement} */ (html("td", nothing));
+  cell.colSpan = columns;
+  cell.className = "quiet";
+  update(find(id), ...(rows.length ? rows : [html("tr", cell)]));
+}
+
+/** @param {(string | Node)[]} cells */
+export const row = (...cells) => html("tr", ...cells.map((cell) => html("td", cell)));
+
 /**
  * A line through values, scaled to the largest one.
  * @param {number[]} values
@@ -134,3 +145,11 @@ export function latency(us) {
 
 /** @param {number} unix seconds */
 export const clock = (unix) => new Date(unix * 1000).toLocaleTimeString("en-GB");
+
+/** The time, with the date unless it is today.
+ * @param {number} unix seconds */
+export function moment(unix) {
+  const day = (/** @type {Date} */ date) => date.toLocaleDateString("en-CA");
+  const then = day(new Date(unix * 1000));
+  return then === day(new Date()) ? clock(unix) : `${then} ${clock(unix)}`;
+}

@@ -7,7 +7,7 @@ mod services;
 mod waits;
 
 pub use requests::Method;
-pub(crate) use requests::{hosts_of, is_broker};
+pub(crate) use requests::{StepRequest, hosts_of, is_broker};
 pub(crate) use services::{ServiceUrl, check_service};
 pub use waits::Seconds;
 

@@ -36,6 +36,8 @@ pub struct Filter {
     pub because: Option<String>,
     /// It was created before this Unix time.
     pub created_before_ms: Option<u64>,
+    /// It was created at this Unix time, or later.
+    pub created_since_ms: Option<u64>,
     /// A substring of the id, of a lock, or of a value in the input, such as an order number. The
     /// saga with exactly this id comes first in a list.
     pub search: Option<String>,
@@ -51,6 +53,7 @@ impl Filter {
             && !(self.is_active && saga.has_ended())
             && (!self.needs_operator || saga.needs_operator.is_some())
             && self.created_before_ms.is_none_or(|before_ms| saga.created_at_ms < before_ms)
+            && self.created_since_ms.is_none_or(|since_ms| saga.created_at_ms >= since_ms)
             && self.step.as_ref().is_none_or(is_at)
             && self
                 .because
@@ -204,6 +207,7 @@ mod tests {
             needs_operator: true,
             because: Some("400".to_owned()),
             created_before_ms: Some(5001),
+            created_since_ms: Some(5000),
             search: Some("ann".to_owned()),
         };
         assert!(Filter::default().selects(&saga) && all.selects(&saga));
@@ -213,6 +217,7 @@ mod tests {
             Filter { status: Some(Status::Compensating), ..all.clone() },
             Filter { because: Some("500".to_owned()), ..all.clone() },
             Filter { created_before_ms: Some(5000), ..all.clone() },
+            Filter { created_since_ms: Some(5001), ..all.clone() },
             Filter { search: Some("bob".to_owned()), ..all.clone() },
         ];
         assert!(others.iter().all(|other| !other.selects(&saga)));

@@ -10,7 +10,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_postgres::PostgresRecordStore;
 use quorate_record_store::{Commit, Freshness, MemoryRecordStore, RecordStore, Write};
-use quorate_saga::driver::{Deleted, Options, Page, SagaError, Sagas, api};
+use quorate_saga::driver::{Client, Deleted, Options, Page, Right, SagaError, Sagas, api};
 use quorate_saga::{
     DUE, Definition, Filter, Json, Order, RUNNING, Refusal, Saga, Signal, Status, running_key,
 };
@@ -363,6 +363,28 @@ async fn a_deleted_definition_stays_for_the_sagas_that_use_it() {
         Deleted { removed: vec![1], in_use: vec![] }
     );
     assert_eq!((first.versions("trip").await.unwrap(), define(REMINDER).await), (Vec::new(), 3));
+}
+
+#[tokio::test]
+async fn the_request_of_a_step_needs_the_right_to_read_its_definition() {
+    let (address, _) = service().await;
+    let sagas = sagas(MemoryRecordStore::default(), address, "full").await;
+    sagas.begin("trip", Some("a".to_owned()), city("Rome"), WAIT, None).await.unwrap();
+    let get = async |sagas: &Sagas, query: &str| {
+        let request = Request::get(format!("/v1/sagas/a{query}")).body(Bytes::new()).unwrap();
+        let response = call_api(sagas, &request).await;
+        let body: serde_json::Value = serde_json::from_slice(response.body()).unwrap();
+        (response.status().as_u16(), body["request"].clone())
+    };
+
+    let url = format!("http://{address}/hotels/Rome");
+    let request = json!({ "method": "POST", "url": url, "body": { "city": "Rome" } });
+    assert_eq!(get(&sagas, "?step=hotel").await, (200, request));
+    assert_eq!(get(&sagas, "?step=other").await, (200, json!(null)));
+
+    let reader = sagas.for_client(Client::new(None, |right, _| right == Right::Read));
+    assert_eq!(get(&reader, "").await, (200, json!(null)));
+    assert_eq!(get(&reader, "?step=hotel").await, (403, json!(null)));
 }
 
 async fn call_api(sagas: &Sagas, request: &Request<Bytes>) -> Response<Bytes> {

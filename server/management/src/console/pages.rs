@@ -44,6 +44,7 @@ pages! {
     "data.js" => "data.js": JAVASCRIPT,
     "services.html" => "services.html": HTML,
     "services.js" => "services.js": JAVASCRIPT,
+    "sagas.js" => "sagas.js": JAVASCRIPT,
     "jobs.html" => "jobs.html": HTML,
     "jobs.js" => "jobs.js": JAVASCRIPT,
     "keys.js" => "keys.js": JAVASCRIPT,

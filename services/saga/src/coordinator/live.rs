@@ -4,7 +4,7 @@ use super::messages::check_input;
 use super::siblings::Siblings;
 use super::versions::StoredDefinition;
 use super::{Effect, Order, Refusal, ServiceCall};
-use crate::definition::{Definition, INPUT, Method, Step};
+use crate::definition::{Definition, INPUT, StepRequest};
 use crate::index::{IndexEntry, changes};
 use crate::json::Json;
 use crate::keys::{ended_key, idempotency_key, lock_key, running_key};
@@ -89,13 +89,6 @@ fn is_uncalled(step: &StepRecord) -> bool {
 /// PostgreSQL stores no text with a zero byte.
 fn is_valid_lock(lock: &str) -> bool {
     lock.len() <= LOCK_LEN_MAX_BYTES && !lock.contains('\0')
-}
-
-fn url_of(step: &Step, operation: Operation) -> &str {
-    match operation {
-        Operation::Action => &step.call,
-        Operation::Compensation => step.undo.as_deref().unwrap_or_default(),
-    }
 }
 
 /// The Unix time in milliseconds.
@@ -548,7 +541,7 @@ impl ActiveSaga {
     /// The URL of the next call, with placeholders.
     pub(super) fn url(&self) -> &str {
         let next = self.saga.next(&self.definition);
-        next.map_or("", |(at, operation)| url_of(&self.definition.steps[at], operation))
+        next.map_or("", |(at, operation)| self.definition.steps[at].url_of(operation))
     }
 
     /// The next call.
@@ -576,15 +569,8 @@ impl ActiveSaga {
 
         let definition = self.definition.clone();
         let step = &definition.steps[at];
-        let url = template::url(url_of(step, operation), &self.saga.values())?;
-        let method = if operation == Operation::Action { step.method } else { step.undo_method }
-            .unwrap_or(Method::Post);
+        let StepRequest { method, url, body } = step.request(operation, &self.saga.values())?;
         let headers = step.filled_headers(&self.saga.values())?;
-        let body = match (step.body_of(operation), method) {
-            (_, Method::Get | Method::Delete) => None,
-            (Some(body), _) => Some(template::value(body, &self.saga.values())?),
-            (None, _) => Some(self.saga.input.clone()),
-        };
 
         let run = self.saga.run();
         let refusals = self.saga.refusals(&definition, at, operation).to_vec();

@@ -1,7 +1,9 @@
 //! The URLs, methods and headers of a step.
 
-use super::{Kind, ServiceUrl, Step, StepProblem, check_paths};
+use super::{INPUT, Kind, ServiceUrl, Step, StepProblem, check_paths};
+use crate::json::Json;
 use crate::template::{self, HeaderPart, Scope};
+use quorate_idempotency::Operation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +50,15 @@ quorate_types::named! {
         Delete = "DELETE",
         Get = "GET",
     }
+}
+
+/// What a step sends. It lacks the headers, which can contain secrets.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct StepRequest {
+    pub method: Method,
+    pub url: String,
+    pub body: Option<Json>,
 }
 
 /// Whether a URL names a Kafka topic or a Redis stream.
@@ -158,6 +169,33 @@ impl Step {
             check_paths(&paths, |path| known(path) || is_secret(path))?;
         }
         Ok(())
+    }
+
+    pub(crate) fn url_of(&self, operation: Operation) -> &str {
+        match operation {
+            Operation::Action => &self.call,
+            Operation::Compensation => self.undo.as_deref().unwrap_or_default(),
+        }
+    }
+
+    /// The request with the values of a saga.
+    ///
+    /// # Errors
+    /// If a placeholder has no value.
+    pub(crate) fn request(
+        &self,
+        operation: Operation,
+        scope: &impl Scope,
+    ) -> Result<StepRequest, String> {
+        let url = template::url(self.url_of(operation), scope)?;
+        let method = if operation == Operation::Action { self.method } else { self.undo_method };
+        let method = method.unwrap_or(Method::Post);
+        let body = match (self.body_of(operation), method) {
+            (_, Method::Get | Method::Delete) => None,
+            (Some(body), _) => Some(template::value(body, scope)?),
+            (None, _) => scope.root(INPUT).cloned(),
+        };
+        Ok(StepRequest { method, url, body })
     }
 
     /// The headers, with all values but those of secrets.

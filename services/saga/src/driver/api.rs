@@ -5,13 +5,16 @@ mod routes;
 
 pub use routes::{Action, ROUTES};
 
-use crate::definition::check_service;
+use crate::definition::{StepRequest, check_service};
 use crate::driver::choreographies::{self, Named, now_ms};
 use crate::driver::definitions;
 use crate::driver::rights::Right;
 use crate::driver::sagas::{Page, SagaError, Sagas};
 use crate::driver::services::{ServiceBody, ServiceList};
-use crate::{Definition, Filter, Json, Order, Refusal, Signal, Status, StoredDefinition};
+use crate::{
+    Definition, Filter, Json, Kind, Operation, Order, Refusal, Saga, Signal, Status,
+    StoredDefinition,
+};
 use bodies::{
     CancelBody, ChangedSaga, ChangedSagas, Defined, DefinitionInfo, DefinitionList,
     DefinitionVersions, DoneBody, EditBody, NotDoneBody, RefusedSaga, SagaDetails, SagaList,
@@ -141,7 +144,13 @@ async fn handle(
             let id = query.value("id").map(str::to_owned).or(key.map(|key| id_of(name, &key)));
             Ok(begin(sagas, name, id, query, request).await)
         }
-        Action::GetSaga => Ok(json_response(StatusCode::OK, &get(sagas, name).await?)),
+        Action::GetSaga => {
+            let mut details = get(sagas, name).await?;
+            if let Some(step) = query.value("step") {
+                details.request = request_of(sagas, &details.saga, step).await?;
+            }
+            Ok(json_response(StatusCode::OK, &details))
+        }
     }
 }
 
@@ -402,7 +411,23 @@ async fn get(sagas: &Sagas, id: &str) -> Result<SagaDetails, Response> {
         return Err(missing(sagas, Right::Read).await);
     };
     permit(sagas, Right::Read, &saga.definition).map_err(|_| denied(Right::Read, ANY_NAME))?;
-    Ok(SagaDetails { timeline: saga.timeline(), saga })
+    Ok(SagaDetails { timeline: saga.timeline(), saga, request: None })
+}
+
+/// Builds the request of a step again, because records do not contain requests.
+async fn request_of(
+    sagas: &Sagas,
+    saga: &Saga,
+    step: &str,
+) -> Result<Option<StepRequest>, Response> {
+    // A request reveals a part of its definition.
+    permit(sagas, Right::ReadDefinition, &saga.definition)?;
+
+    let versions = sagas.versions(&saga.definition).await.map_err(|error| failed(&error))?;
+    let stored = versions.iter().find(|stored| stored.version == saga.version);
+    let mut steps = stored.into_iter().flat_map(|stored| &stored.definition.steps);
+    let found = steps.find(|found| found.name == step && found.kind != Kind::Wait);
+    Ok(found.and_then(|found| found.request(Operation::Action, &saga.values()).ok()))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
@@ -431,6 +456,7 @@ fn selection(query: &Query) -> Result<(Filter, Page), String> {
         needs_operator: query.has("needs_operator"),
         because: text("because"),
         created_before_ms: number("older_than_s")?.map(before_ms),
+        created_since_ms: number("newer_than_s")?.map(before_ms),
         search: text("search"),
     };
     let limit =

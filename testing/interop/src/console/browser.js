@@ -607,6 +607,37 @@ async function opensSaga(page) {
   await shows(page, "moments", "reserve: undone");
 }
 
+/** An operator finds out why an order has failed, and what its steps sent and got. */
+async function explainsFailure(page, node) {
+  const order = '{"item":"sofa","amount":900,"customer":248480010225057793}';
+  ok((await fetch(`${node}/v1/sagas/tour?id=order-7&wait=30`, { method: "POST", body: order })).ok);
+  ok((await fetch(`${node}/v1/sagas/tour?id=order-8&wait=30`, { method: "POST", body: '{"item":"cup","amount":1}' })).ok);
+  const submit = (fields) => page.evaluate((fields) => {
+    for (const [id, value] of Object.entries(fields)) document.getElementById(id).value = value;
+    document.getElementById("search").requestSubmit();
+  }, fields);
+
+  await submit({ text: "order-", period: "600" });
+  await shows(page, "counts", "2 in all0 running0 compensating1 completed1 compensated0 need an operator");
+  await page.$eval("#counts button:nth-child(5)", (button) => button.click());
+  await page.waitForFunction(() => document.querySelectorAll("#sagas button").length === 1, WAIT);
+  await page.$eval("#sagas button", (button) => button.click());
+  await shows(page, "saga", "order-7");
+  await shows(page, "why", "charge refused");
+  await shows(page, "calls", '/lab/shop/charge{\n  "amount": 900,\n  "customer": 248480010225057793,');
+  await shows(page, "calls", "/lab/shop/reserve{");
+  match(await page.$eval("#calls", ({ textContent }) => textContent), /reserve undone.*Result{.*charge refused.*Result.*not enough money.*confirm not called/s);
+  await looksRight(page, "saga");
+
+  await page.select("#period", "between");
+  await submit({ until: "2020-01-01T00:00" });
+  await shows(page, "counts", "0 in all");
+  await submit({ from: "2020-01-01T00:00", until: "" });
+  await shows(page, "counts", "2 in all");
+  await submit({ from: "2999-01-01T00:00" });
+  await shows(page, "counts", "0 in all");
+}
+
 /** A response that arrives late must not replace a newer one. */
 async function ignoresLateResponses(page, node) {
   const first = await page.$eval("#saga", (title) => title.textContent);
@@ -656,9 +687,10 @@ async function showsServices(browser, node) {
   await opensSaga(page);
   await isAccessible(page);
   await ignoresLateResponses(page, node);
+  await explainsFailure(page, node);
   await releasesLock(page, node);
   await page.close();
-  console.log("console: finds a saga, shows what happened to it, and releases a lock");
+  console.log("console: finds an order, shows why it has failed, and releases a lock");
 }
 
 async function main(browser) {

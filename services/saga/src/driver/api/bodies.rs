@@ -1,5 +1,6 @@
 //! The bodies of requests and responses.
 
+use crate::definition::StepRequest;
 use crate::{Definition, Group, Json, Moment, Saga, Status, Waiting};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -51,6 +52,10 @@ pub(super) struct SagaDetails {
     #[serde(flatten)]
     pub saga: Saga,
     pub timeline: Vec<Moment>,
+    /// What the selected step sends, with the current input and results. It is missing if the step
+    /// calls nobody, or if a value or the definition is missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request: Option<StepRequest>,
 }
 
 /// A user who may not read the saga gets only its id.

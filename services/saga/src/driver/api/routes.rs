@@ -52,7 +52,7 @@ const ID: Parameter = Parameter::path("id", "order-7", "The id of a saga");
 const VERSION: Parameter = Parameter::query("version", Values::u32_from(1), "Only this version");
 
 /// The parameters that select sagas, those of a page, and one more.
-const fn selection(other: Parameter) -> [Parameter; 10] {
+const fn selection(other: Parameter) -> [Parameter; 11] {
     [
         other,
         Parameter::query("definition", Values::Text, "Only sagas of this definition"),
@@ -65,6 +65,7 @@ const fn selection(other: Parameter) -> [Parameter; 10] {
         Parameter::query("needs_operator", Values::Flag, "Only sagas that need an operator"),
         Parameter::query("because", Values::Text, "Only sagas whose reason contains this"),
         Parameter::query("older_than_s", Values::From(0), "Only sagas that are this old"),
+        Parameter::query("newer_than_s", Values::From(0), "Only sagas that are at most this old"),
         Parameter::query(
             "search",
             Values::Text,
@@ -75,9 +76,9 @@ const fn selection(other: Parameter) -> [Parameter; 10] {
     ]
 }
 
-const LIST: [Parameter; 10] =
+const LIST: [Parameter; 11] =
     selection(Parameter::query("count", Values::Flag, "Count the sagas instead"));
-const CHANGE: [Parameter; 10] = selection(
+const CHANGE: [Parameter; 11] = selection(
     Parameter::query(
         "operation",
         Values::OneOf(&[
@@ -204,7 +205,7 @@ pub const ROUTES: Routes<Action> = Routes {
         (
             Action::GetSaga,
             Operation::new("GET", SAGA, "Get a saga")
-                .parameters(&[Parameter::path("name", "order-7", "To get a saga, its id")])
+                .parameters(&[Parameter::path("name", "order-7", "To get a saga, its id"), Parameter::query("step", Values::Text, "To get a saga: add the `request` of this step")])
                 .responses(&[(200, json_of::<SagaDetails>())])
                 .errors(&[ErrorCode::SagaNotFound]),
         ),
