@@ -32,7 +32,7 @@ pub fn of_finding(unix_s: u64, kind: EventKind, finding: &Finding) -> Event {
     let text = if kind == EventKind::Problem {
         finding.problem.clone()
     } else {
-        format!("The finding `{topic}` has ended.")
+        format!("This problem has ended: {}", finding.problem)
     };
     Event { unix_s, kind, topic, text, keyspaces: of.keyspace.iter().cloned().collect() }
 }
@@ -58,4 +58,18 @@ pub fn merged(cluster: &Cluster<'_>) -> Vec<Event> {
     }
     events.reverse();
     events
+}
+
+#[cfg(test)]
+mod tests {
+    use super::of_finding;
+    use crate::finding::{Finding, Kind, Severity};
+    use crate::status::EventKind;
+
+    #[test]
+    fn the_end_of_a_finding_repeats_its_problem() {
+        let finding = Finding::new(Kind::NodeDown, Severity::Warning, "n2 is down.".to_owned());
+        let event = of_finding(0, EventKind::Resolved, &finding);
+        assert_eq!(event.text, "This problem has ended: n2 is down.");
+    }
 }

@@ -2,12 +2,13 @@
 // The overview. The node sends the whole state once per second while the page is visible.
 
 import { showClients } from "./clients.js";
-import { byName, bytes, chart, clock, count, counted, find, html, latency, someOf, svg, tag, update } from "./draw.js";
+import { byName, bytes, chart, clock, count, counted, find, html, keyed, latency, moment, someOf, svg, tag, update } from "./draw.js";
 import { look, showFindings } from "./findings.js";
 import { request, showUser, signIn } from "./session.js";
 import { showShards } from "./shards.js";
 
 /** @typedef {{ from: number, to: number, kind: string, leads?: string[] }} Span */
+/** @typedef {{ unix_s: number, text: string, events: number[] }} Incident */
 /** @typedef {{ name: string, spans: Span[] }} Track */
 /**
  * @typedef {object} KeyspaceHealth
@@ -51,6 +52,7 @@ import { showShards } from "./shards.js";
  * @property {string} node
  * @property {Health} health
  * @property {{ from: number, to: number, nodes: Track[], keyspaces: Track[] }} timeline
+ * @property {Incident[]} incidents
  * @property {KeyspaceRow[]} keyspaces
  * @property {(NodeRow & import("./clients.js").NodeClients)[]} nodes
  */
@@ -71,8 +73,8 @@ const row = (...cells) => html("tr", ...cells.map(([kind, ...content]) => tag("t
 function keyspaceRow(keyspace) {
   const stale = keyspace.staleness_us ? ` Reads are up to ${latency(keyspace.staleness_us)} old.` : "";
   const kept = keyspace.restorable;
-  const moment = (/** @type {number} */ unix) => new Date(unix * 1000).toLocaleString("sv-SE");
-  const backup = kept ? ` The backup has ${kept.gap_end_unix_s ? "some moments" : "every moment"} from ${moment(kept.from_unix_s)} to ${moment(Math.max(kept.from_unix_s, kept.until_unix_s))}.` : "";
+  const dated = (/** @type {number} */ unix) => new Date(unix * 1000).toLocaleString("sv-SE");
+  const backup = kept ? ` The backup has ${kept.gap_end_unix_s ? "some moments" : "every moment"} from ${dated(kept.from_unix_s)} to ${dated(Math.max(kept.from_unix_s, kept.until_unix_s))}.` : "";
   const omitted = keyspace.uncounted_shards.length;
   const omission = omitted ? ` Its size omits ${counted(omitted, "shard")} whose nodes do not respond.` : "";
   const atLeast = omitted ? "≥ " : "";
@@ -164,6 +166,17 @@ function drawTimeline({ from, to, nodes, keyspaces }) {
   update(diagram, ...parts);
 }
 
+/** One sentence, which opens to the events behind it.
+ * @param {Incident} incident @param {Health} health */
+function incidentRow({ unix_s, text, events: positions }, health) {
+  const events = positions.map((position) => health.events[position]);
+  const lines = events.map((event) =>
+    html("p", html("time", clock(event.unix_s)), " ", event.kind === "election" ? `${event.text} (${someOf(event.keyspaces)})` : event.text));
+  const hasMore = events.length > 1 || events[0].kind === "election";
+  const content = hasMore ? html("details", html("summary", text), ...lines) : html("span", text);
+  return keyed([unix_s, events[0].text], html("li", html("time", moment(unix_s)), content));
+}
+
 /** @param {string} kind @param {string} heading @param {(string | Node)[]} advice */
 function showHeading(kind, heading, ...advice) {
   find("heading").className = kind;
@@ -196,9 +209,8 @@ function show(overview) {
   update(find("nodes"), ...nodes.map((node) => nodeRow(node, overview)));
   drawTimeline(overview.timeline);
   showClients(nodes);
-  const events = health.events.map(({ unix_s, kind, text, keyspaces }) =>
-    html("li", html("time", clock(unix_s)), html("span", kind === "election" ? `${text} (${someOf(keyspaces)})` : text)));
-  update(find("events"), ...(events.length ? events : [html("li", html("span", "Nothing has happened."))]));
+  const incidents = overview.incidents.map((incident) => incidentRow(incident, health));
+  update(find("events"), ...(incidents.length ? incidents : [html("li", html("span", "Nothing has happened."))]));
 }
 
 /** Replaces everything, because the last state may no longer be true. */

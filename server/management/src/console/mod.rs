@@ -6,6 +6,7 @@
 //! This module adds the recent past.
 
 pub(crate) mod handlers;
+mod incidents;
 mod info;
 pub(crate) mod overview;
 mod pages;

@@ -1,6 +1,7 @@
 //! The overview of a cluster: its health, what clients got in the last minutes, and the resources
 //! of its nodes.
 
+use super::incidents::{self, Incident};
 use super::info::Info;
 use super::timeline::{self, Role, Served, Track};
 use quorate_driver::Handle;
@@ -30,6 +31,8 @@ pub(crate) struct Overview {
     node: String,
     health: Health,
     timeline: Timeline,
+    /// The events of `health` that belong together, newest first.
+    incidents: Vec<Incident>,
     /// In the order of those in `health`.
     keyspaces: Vec<KeyspaceRow>,
     /// In the order of those in `health`.
@@ -80,7 +83,9 @@ impl Overview {
         let health = collected.health.clone();
         let info = Info::of(node, &health, WINDOW_S);
         let timeline = Timeline::of(&info);
+        let current = health.with_effects().map(|finding| finding.kind.name()).collect();
         Overview {
+            incidents: incidents::of(&health.events, &current),
             node: collected.own.name.clone(),
             keyspaces: info.keyspaces.iter().map(|name| keyspace_row(&info, name)).collect(),
             nodes: health.nodes.iter().map(|node| node_row(collected, node)).collect(),

@@ -556,6 +556,7 @@ async function showsFindings(browser, node) {
   await shows(page, "findings", "Guide: memory-full");
   match(await page.$eval("#heading", ({ className }) => className), /bad/);
   ok(await page.$(".finding.critical .step code"));
+  await shows(page, "events", "The incident continues.");
   await isAccessible(page);
   const guide = await page.$eval(".finding a[href$=memory-full]", ({ href }) => href);
   clearInterval(refused);
