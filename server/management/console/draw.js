@@ -113,6 +113,14 @@ export function chart(values) {
 const numbers = new Intl.NumberFormat("en");
 export const count = (/** @type {number} */ value) => numbers.format(value);
 
+const rounded = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
+/** @param {number} value per second */
+export const rate = (value) => value < 10 ? rounded.format(value) : count(Math.round(value));
+
+/** Only all is 100 %, and only nothing is 0 %.
+ * @param {number} share from 0 to 1 */
+export const percent = (share) => `${share < 0.1 ? rounded.format(100 * share) : Math.floor(100 * share + 1e-9)} %`;
+
 /** @param {number} value @param {string} noun */
 export const counted = (value, noun) => `${count(value)} ${value === 1 ? noun : `${noun.replace(/ry$/, "rie")}s`}`;
 

@@ -26,7 +26,7 @@ const OPEN_MAX = 4;
 export const look = (severity) => severity === "critical" ? "bad" : severity === "warning" ? "warning" : "good";
 
 /** @param {number | null} unix @param {number} now */
-function since(unix, now) {
+export function since(unix, now) {
   if (unix === null) return "start unknown";
   const seconds = Math.max(0, now - unix);
   if (seconds >= 86_400) return `since ${new Date(unix * 1000).toLocaleDateString("en-CA")}, ${clock(unix)}`;

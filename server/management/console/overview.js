@@ -1,11 +1,13 @@
 // @ts-check
 // The overview. The node sends the whole state once per second while the page is visible.
 
+import { showCharts } from "./charts.js";
 import { showClients } from "./clients.js";
 import { byName, bytes, chart, clock, count, counted, find, html, keyed, latency, moment, someOf, svg, tag, update } from "./draw.js";
 import { look, showFindings } from "./findings.js";
 import { request, showUser, signIn } from "./session.js";
 import { showShards } from "./shards.js";
+import { showUsers } from "./users.js";
 
 /** @typedef {{ from: number, to: number, kind: string, leads?: string[] }} Span */
 /** @typedef {{ unix_s: number, text: string, events: number[] }} Incident */
@@ -43,6 +45,7 @@ import { showShards } from "./shards.js";
  * @property {string | null} severity
  * @property {string} summary
  * @property {import("./findings.js").Finding[]} findings
+ * @property {import("./users.js").User[]} users
  * @property {NodeHealth[]} nodes
  * @property {KeyspaceHealth[]} keyspaces
  * @property {{ unix_s: number, kind: string, text: string, keyspaces: string[] }[]} events
@@ -182,6 +185,9 @@ function showHeading(kind, heading, ...advice) {
   find("heading").className = kind;
   update(find("heading"), heading);
   update(find("advice"), ...advice);
+  // The numbers change every second. Screen readers announce them only when the state changes.
+  if (find("announcement").dataset.kind !== kind) update(find("announcement"), heading);
+  find("announcement").dataset.kind = kind;
   document.title = ["warning", "bad"].includes(kind) ? `⚠ ${heading}` : "Quorate";
 }
 
@@ -200,8 +206,9 @@ function show(overview) {
   const nodes = byName(health.nodes.map((node, at) => ({ ...node, ...overview.nodes[at] })));
   const keyspaces = health.keyspaces.map((keyspace, at) => ({ ...keyspace, ...overview.keyspaces[at] }));
   const rank = (/** @type {KeyspaceHealth} */ { severity }) => ["bad", "warning", "good"].indexOf(look(severity));
-  const up = nodes.filter(({ state }) => state === "up").length;
-  showHeading(look(health.severity), health.summary, `${up} of ${counted(nodes.length, "node")} up, ${counted(keyspaces.length, "keyspace")}. ${backupState(nodes)}`);
+  showHeading(look(health.severity), health.summary, `${counted(keyspaces.length, "keyspace")}. ${backupState(nodes)}`);
+  showUsers(health.users, health.unix_s);
+  showCharts(health.unix_s);
   showFindings(health.findings, health.unix_s);
   update(find("keyspaces"), ...keyspaces.toSorted((one, other) => rank(one) - rank(other)).map(keyspaceRow));
   showShards(keyspaces, nodes);

@@ -145,7 +145,7 @@ mod tests {
         let links =
             text.split(['"', '\'']).filter(|text| text.ends_with(".js") || text.ends_with(".css"));
         let links: Vec<&str> = links.collect();
-        assert_eq!(links, ["style.css", "console.css", "overview.js"]);
+        assert_eq!(links, ["style.css", "uplot/uPlot.min.css", "console.css", "overview.js"]);
         assert!(
             links.iter().all(|link| file(&format!("{PREFIX}{link}")).status() == StatusCode::OK)
         );

@@ -575,6 +575,57 @@ async function showsFindings(browser, node) {
   console.log("console: shows shards and findings, and notices a silent node");
 }
 
+/** Runs in the page. It adds a past to the node's responses, because a real one would take an hour. */
+function addPast(since) {
+  const traffic = (period_s, rate, p50_us) => ({ period_s, requests: rate * period_s, failures: 0, p50_us, p99_us: p50_us && 4 * p50_us });
+  const calm = { recent: traffic(60, 200, 900), usual: traffic(900, 210, 1000), slow_since_unix_s: null, failing_since_unix_s: null, silent_since_unix_s: null };
+  const users = [
+    ...Array.from({ length: 8 }, (_, at) => ({ ...calm, name: `app-${at}` })),
+    { ...calm, name: "nightly", recent: traffic(60, 0, null), silent_since_unix_s: since },
+    { ...calm, name: "shop", recent: traffic(60, 20, 370_000), slow_since_unix_s: since },
+    { ...calm, name: "mailer", recent: { ...traffic(60, 8, null), failures: 479 }, usual: null, failing_since_unix_s: since },
+  ];
+  const history = (step_s, length) => Array.from({ length }, (_, at) => since + 600 - (length - at) * step_s).map((unix_s, at) => {
+    const isSlow = unix_s >= since;
+    const requests = step_s * (1800 + at % 7 * 20);
+    return { unix_s, requests, failures: isSlow ? 8 * step_s : 0, p50_us: 900, p99_us: isSlow ? 1_480_000 : 4000, memory_bytes: step_s > 60 ? null : 2e8 + at * 1e6 };
+  }).filter((_, at) => at < 20 || at === 23 || at > 26);
+
+  const { fetch } = window;
+  window.fetch = async (path, options) => {
+    if (path.endsWith("period=hour")) return Response.json({ step_s: 60, points: history(60, 60) });
+    if (path.endsWith("period=day")) return Response.json({ step_s: 600, points: history(600, 144) });
+    const overview = await (await fetch("/v1/overview", options)).json();
+    const event = new TextEncoder().encode(`data: ${JSON.stringify({ ...overview, health: { ...overview.health, users } })}\n\n`);
+    return new Response(new ReadableStream({ start: (stream) => { setInterval(() => stream.enqueue(event), 500); } }));
+  };
+}
+
+/** An operator sees since when which application is slow. */
+async function findsSlowUser(browser, node) {
+  const since = Math.floor(Date.now() / 60_000) * 60 - 600;
+  const page = await open(browser, "about:blank");
+  await page.evaluateOnNewDocument(addPast, since);
+  await page.goto(`${node}/console/`, { waitUntil: "domcontentloaded" });
+  const time = await page.evaluate((since) => new Date(since * 1000).toLocaleTimeString("en-GB"), since);
+  await shows(page, "users", `shopslow since ${time}`);
+  const rows = await page.$$eval("#users tr", (rows) => rows.map(({ textContent }) => textContent));
+  match(rows[0], /^mailerfailing since .*99 %/);
+  match(rows[1], /^shop.*20usually 210.*370 msusually 1\.0 ms1\.5 susually 4\.0 ms$/);
+  match(rows[2], /^nightlysilent since/);
+
+  await shows(page, "charts", "p99 1.5 s");
+  ok(await page.$(`#charts [aria-label^="Latency: the highest value was 1.5 s"][aria-label$="${time}."]`));
+  await looksRight(page, "overview");
+  await page.click("#more-users");
+  await shows(page, "users", "app-7");
+  // The day has no memory, as for a tenant.
+  await page.select("#period", "day");
+  await page.waitForSelector("#charts figure[hidden]", WAIT);
+  await page.close();
+  console.log("console: shows since when which application is slow");
+}
+
 /** Holds back the next response for a path that contains `part`. The result delivers it, and waits for its effect. */
 async function delayResponse(page, part) {
   await page.evaluate((part) => {
@@ -741,9 +792,13 @@ async function main(browser) {
   await tour(page);
 
   const overview = await open(browser, `${node}/`, "dark");
-  await shows(overview, "heading", "nodes up. Last minute");
+  await shows(overview, "heading", "3 of 3 nodes up.");
+  await overview.waitForSelector("#heading.good", WAIT);
+  await shows(overview, "users", "without a login");
+  await shows(overview, "charts", "p99");
   await shows(overview, "keyspaces", "balance");
   await isAccessible(overview);
+  await findsSlowUser(browser, node);
   const data = await DataPage.open(browser, single);
   for (const check of [editsEtcdKeys, editsRedisKeys, keepsValues, asksBeforeDeleting]) await check(data);
   for (const check of [correctsSession, editsCollections, editsTimesToLive, deletesByPattern, runsCommands]) await check(data);

@@ -8,8 +8,16 @@ use std::path::Path;
 use std::process::Command;
 use xtask::{binary, packages, steps};
 
-const LIBRARIES: [&str; 3] = ["puppeteer-core@23.11.1", "axe-core@4.10.2", "typescript@5.9.3"];
+const LIBRARIES: [&str; 4] =
+    ["puppeteer-core@23.11.1", "axe-core@4.10.2", "typescript@5.9.3", "uplot@1.6.32"];
 const PAGES: &str = "server/management/console";
+/// The files of the chart library among the pages, and in its package.
+const EMBEDDED: [(&str, &str); 4] = [
+    ("uplot/LICENSE", "uplot/LICENSE"),
+    ("uplot/uPlot.esm.d.ts", "uplot/dist/uPlot.d.ts"),
+    ("uplot/uPlot.esm.js", "uplot/dist/uPlot.esm.js"),
+    ("uplot/uPlot.min.css", "uplot/dist/uPlot.min.css"),
+];
 /// For the page with the data. The keyspaces of the lab have no shards, and only one database each.
 const KEYSPACES: &str = r#"
     keyspace = [
@@ -63,6 +71,11 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     }
     let dir = root.join("target/console");
     let libraries = Libraries::install(&dir, &[], &LIBRARIES)?;
+    for (embedded, released) in EMBEDDED {
+        let paths = [root.join(PAGES).join(embedded), dir.join("node_modules").join(released)];
+        steps::run(Command::new("cmp").args(paths))?;
+    }
+
     let scripts = fs::read_dir(root.join(PAGES)).map_err(|error| format!("{PAGES}: {error}"))?;
     let scripts = scripts.filter_map(|file| Some(file.ok()?.path()));
     let scripts =
