@@ -5,11 +5,12 @@ import { call } from "./api.js";
 import { bytes, find, html, latency, moment, percent, rate, tag, update } from "./draw.js";
 import uPlot from "./uplot/uPlot.esm.js";
 
-/** @typedef {{ unix_s: number, requests: number, failures: number, p50_us: number | null, p99_us: number | null, memory_bytes: number | null }} Point */
-/** @typedef {{ name?: string, color: string, value: (point: Point, seconds: number) => number | null }} Line `seconds` is the time that the point covers */
+/** @typedef {{ unix_s: number, period_s: number, requests: number, failures: number, p50_us: number | null, p99_us: number | null, memory_bytes: number | null }} Point */
+/** @typedef {{ name?: string, color: string, value: (point: Point) => number | null }} Line */
 /** @typedef {{ title: string, format: (value: number) => string, least: number, lines: Line[] }} Chart its axis reaches at least `least` */
 
-const REFRESH_S = 15;
+/** The first response lacks the other nodes, so the second one must come soon. */
+const REFRESH_S = 5;
 const HEIGHT = 130;
 /** A step that has just begun has too few requests for a rate. */
 const BEGUN_S = 10;
@@ -20,7 +21,7 @@ const PERIODS_S = { hour: 3600, day: 86_400 };
 const CHARTS = [
   {
     title: "Requests per second", format: rate, least: 1,
-    lines: [{ color: "--ok-edge", value: ({ requests }, seconds) => seconds < BEGUN_S ? null : requests / seconds }],
+    lines: [{ color: "--ok-edge", value: ({ requests, period_s }) => period_s < BEGUN_S ? null : requests / period_s }],
   },
   {
     title: "Errors", format: percent, least: 0.01,
@@ -102,7 +103,7 @@ function draw({ step_s, points }) {
   });
 
   CHARTS.forEach(({ title, lines, format }, position) => {
-    const columns = lines.map(({ value }) => steps.map(({ unix_s, point }) => point ? value(point, Math.min(step_s, nowS - unix_s)) : null));
+    const columns = lines.map(({ value }) => steps.map(({ point }) => point ? value(point) : null));
     plots[position].setData([steps.map(({ unix_s }) => unix_s), ...columns]);
 
     const area = /** @type {HTMLElement} */ (plots[position].root.parentElement);

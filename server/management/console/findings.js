@@ -15,6 +15,7 @@ import { clock, counted, find, html, someOf, tag, update } from "./draw.js";
  * @property {string[]} affects
  * @property {string} impact
  * @property {string} fix
+ * @property {string[]} causes
  * @property {Finding[]} effects
  */
 
@@ -43,12 +44,13 @@ function step(line) {
 }
 
 /** @param {Finding} finding @param {number} now */
-function card({ kind, severity, problem, since_unix_s, key, affects, impact, fix, effects }, now) {
+function card({ kind, severity, problem, since_unix_s, key, affects, impact, fix, causes, effects }, now) {
   const guide = tag("a", { href: `guide.html#${kind}`, target: "_blank" }, `Guide: ${kind}`);
   const noticed = affects.length ? [tag("span", { class: "quiet" }, ` ${affects.length > 1 ? "Keyspaces" : "Keyspace"}: ${someOf(affects, 8)}.`)] : [];
   return tag("article", { class: `card finding ${severity}` },
     tag("div", { class: "title" }, tag("span", { class: "severity" }, severity), html("b", problem), tag("span", { class: "quiet" }, since(since_unix_s, now)), guide),
     html("p", impact, ...noticed),
+    ...(causes.length ? [html("p", "Possible causes:"), html("ul", ...causes.map((cause) => html("li", cause)))] : []),
     ...(effects.length ? [html("ul", ...effects.map((effect) => html("li", `${effect.problem} ${effect.impact}`)))] : []),
     ...(key === null ? [] : [html("p", "Key: ", html("code", key))]),
     ...fix.split("\n").filter(Boolean).map(step));

@@ -588,7 +588,7 @@ function addPast(since) {
   const history = (step_s, length) => Array.from({ length }, (_, at) => since + 600 - (length - at) * step_s).map((unix_s, at) => {
     const isSlow = unix_s >= since;
     const requests = step_s * (1800 + at % 7 * 20);
-    return { unix_s, requests, failures: isSlow ? 8 * step_s : 0, p50_us: 900, p99_us: isSlow ? 1_480_000 : 4000, memory_bytes: step_s > 60 ? null : 2e8 + at * 1e6 };
+    return { unix_s, period_s: step_s, requests, failures: isSlow ? 8 * step_s : 0, p50_us: 900, p99_us: isSlow ? 1_480_000 : 4000, memory_bytes: step_s > 60 ? null : 2e8 + at * 1e6 };
   }).filter((_, at) => at < 20 || at === 23 || at > 26);
 
   const { fetch } = window;
