@@ -56,6 +56,8 @@ const FIRST_RESPONSE_LEN_BYTES: u64 = 16 << 10;
 const FIRST_WRITTEN_LEN_BYTES: u64 = 4 << 20;
 /// How often a write is measured, if its data keeps growing.
 const MEASUREMENTS_MAX: usize = 3;
+/// How often a write is proposed again, because a change of users or roles came first.
+const OVERTAKEN_MAX: usize = 8;
 /// Shorter reads and writes do not count for the turn of their keyspace. Refusing one of them
 /// would cost about as much as executing it.
 const COSTLY_READ: Duration = Duration::from_micros(250);
@@ -524,15 +526,37 @@ impl Rpc {
         self.end_step("admit", start);
 
         let ceiling = self.served.keyspace.quota().ceiling(&self.served.keyspace.local_view());
-        let envelope = Envelope { by: self.by(), session, ceiling, ..command.into() };
-        let (response, permit) = if can_be_large(&envelope.command) {
-            Box::pin(self.execute_with_budget(envelope)).await?
-        } else {
-            (self.send(envelope).await?, None)
+        let mut envelope = Envelope { by: self.by(), session, ceiling, ..command.into() };
+        let mut overtaken = 0;
+        let (response, permit) = loop {
+            let (response, permit) = if can_be_large(&envelope.command) {
+                Box::pin(self.execute_with_budget(&envelope)).await?
+            } else if envelope.by.is_some() {
+                (self.send(envelope.clone()).await?, None)
+            } else {
+                break (self.send(envelope).await?, None);
+            };
+            if !matches!(response.outcome, Err(Refusal::AuthRevisionOld))
+                || overtaken == OVERTAKEN_MAX
+            {
+                break (response, permit);
+            }
+
+            // The write has changed nothing, and most changes do not concern its user.
+            drop(permit);
+            overtaken += 1;
+            envelope.by = Box::pin(self.by_newest_users()).await?;
         };
 
         let outcome = response.outcome.map_err(error::refusal)?;
         Ok(WriteOutcome { outcome, revision: response.revision, index: response.index, permit })
+    }
+
+    /// The user of a write to the default keyspace, if its credentials count for the newest users.
+    async fn by_newest_users(&self) -> Result<Option<By>, CallError> {
+        let users = self.newest_view().await?;
+        self.principal.permit(users.auth(), &users, Scope::DEFAULT, &[Need::Anybody])?;
+        Ok(self.principal.by(users.auth()))
     }
 
     /// Proposes a write when it is the client's turn.
@@ -556,7 +580,7 @@ impl Rpc {
     /// permissions can have it measured.
     async fn execute_with_budget(
         &self,
-        envelope: Envelope,
+        envelope: &Envelope,
     ) -> Result<(WriteResult, Option<Permit>), CallError> {
         let response_len_bytes = FIRST_RESPONSE_LEN_BYTES + self.request_len_bytes as u64;
         let first =

@@ -26,8 +26,7 @@ async fn what_is_revoked_by_one_member_is_refused_by_all_at_once() {
     }
     for round in 0..5 {
         if round > 0 {
-            // A follower may not have the change yet when the write arrives. Then it returns an
-            // error, and the write is retried.
+            // A follower may not have the change yet when the write arrives.
             client
                 .role_grant_permission(by(&root, grant("ab", Type::Readwrite, "a", "c")))
                 .await
@@ -35,21 +34,12 @@ async fn what_is_revoked_by_one_member_is_refused_by_all_at_once() {
         }
         for kv in &mut members {
             kv.range(by(&ann, get("a"))).await.unwrap();
-            let mut written = kv.put(by(&ann, put("a", "1"))).await;
-            while written
-                .as_ref()
-                .is_err_and(|status| status.message().ends_with("auth store is old"))
-            {
-                written = kv.put(by(&ann, put("a", "1"))).await;
-            }
-            written.unwrap();
+            kv.put(by(&ann, put("a", "1"))).await.unwrap();
         }
         client.role_revoke_permission(by(&root, revoke("a", "c"))).await.unwrap();
         for kv in &mut members {
             check(kv.range(by(&ann, get("a"))).await, Code::PermissionDenied, DENIED);
-            let refused = kv.put(by(&ann, put("a", "1"))).await.unwrap_err();
-            let texts = [DENIED, "etcdserver: revision of auth store is old"];
-            assert!(texts.contains(&refused.message()), "{refused}");
+            check(kv.put(by(&ann, put("a", "1"))).await, Code::PermissionDenied, DENIED);
         }
     }
     front.close().await;
