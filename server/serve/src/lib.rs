@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod etcd;
+mod exposure;
 mod file_checks;
 pub mod headings;
 mod limits;

@@ -118,6 +118,22 @@ impl Endpoints {
             .filter(|address| unix_path(address).is_none())
     }
 
+    /// The TCP addresses that serve data, over gRPC or HTTP.
+    pub(crate) fn with_data(&self) -> impl Iterator<Item = &str> {
+        self.data_ports().map(|endpoint| endpoint.address.as_str())
+    }
+
+    /// Those of [`Endpoints::with_data`] that serve plain text, even with a certificate.
+    pub(crate) fn without_tls(&self) -> impl Iterator<Item = &str> {
+        let plain = self.data_ports().filter(|endpoint| !endpoint.is_secure);
+        plain.map(|endpoint| endpoint.address.as_str())
+    }
+
+    fn data_ports(&self) -> impl Iterator<Item = &Endpoint> {
+        let tcp = self.0.iter().filter(|endpoint| unix_path(&endpoint.address).is_none());
+        tcp.filter(|endpoint| endpoint.port != Port::Metrics)
+    }
+
     /// The URLs of all addresses for client requests, comma-separated.
     pub(crate) fn urls(&self, has_tls: bool) -> String {
         self.for_calls().map(|endpoint| endpoint.url(has_tls)).collect::<Vec<_>>().join(",")

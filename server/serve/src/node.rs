@@ -1,5 +1,6 @@
 //! `quorate serve`: runs one node of a cluster.
 
+use crate::exposure::Exposure;
 use crate::limits::LimitArgs;
 use crate::listening::{Endpoints, ListenArgs, reachable};
 use crate::maintenance::MaintenanceArgs;
@@ -43,7 +44,8 @@ const NO_PEER_URLS: &str = "use HOST:PORT without a scheme. Members need TCP, an
   quorate serve --name n1 --data-dir /var/lib/quorate \\
       --listen-client 10.0.0.1:2379 --listen-peer 10.0.0.1:2380 \\
       --cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380 \\
-      --cluster-token prod --peer-secret-file peer-secret
+      --cluster-token prod --peer-secret-file peer-secret \\
+      --initial-root-password-file root-password
   quorate serve --config node.toml
   quorate serve --name n4 --listen-client 10.0.0.4:2379 \\
       --cluster n4=10.0.0.4:2380 --join 10.0.0.1:2380,10.0.0.2:2380 \\
@@ -56,6 +58,7 @@ Each flag is also a variable, and a setting in the file. Flags override variable
   listen-peer = \"10.0.0.1:2380\"
   cluster-token = \"prod\"
   peer-secret-file = \"/etc/quorate/peer-secret\"
+  initial-root-password-file = \"/etc/quorate/root-password\"
   [cluster]
   n1 = \"10.0.0.1:2380\"
   n2 = \"10.0.0.2:2380\"
@@ -211,7 +214,22 @@ struct Settings {
     client_tls: Option<TlsOptions>,
     serving: ServerOptions,
     initial_root: Option<InitialRoot>,
+    trusts_client_network: bool,
     node: NodeConfig,
+}
+
+impl Settings {
+    /// The client port that only the users of the cluster can protect, if there is one.
+    fn exposure(&self) -> Option<Exposure> {
+        if self.initial_root.is_some() {
+            return None;
+        }
+        if self.client_tls.as_ref().is_some_and(|tls| tls.trusted_ca.is_some()) {
+            return Exposure::find(self.endpoints.without_tls(), self.trusts_client_network);
+        }
+        let addresses = self.endpoints.with_data().chain(self.redis.tcp_address());
+        Exposure::find(addresses, self.trusts_client_network)
+    }
 }
 
 /// The hosts that sagas may call. Any client can define a saga, so a node that other machines can
@@ -225,7 +243,7 @@ fn callable_hosts(
     };
     match listed {
         Some(hosts) => list(&hosts).iter().map(parse).collect(),
-        None if endpoints.of_clients().any(is_exposed) => Ok(Vec::new()),
+        None if endpoints.with_data().any(is_exposed) => Ok(Vec::new()),
         None => Ok(vec![HostPattern::ALL]),
     }
 }
@@ -271,24 +289,22 @@ impl Args {
         let mut stop = StopSignals::of_service()?;
         let socket_mode = self.options.listen.socket_mode()?;
         let settings = self.options.settings(declarations, self.accept_lost_writes)?;
-        let Settings { endpoints, redis, client_tls, mut serving, initial_root, node: mut config } =
-            settings;
+        let exposure = settings.exposure();
+        let Settings {
+            endpoints,
+            redis,
+            client_tls,
+            mut serving,
+            initial_root,
+            node: mut config,
+            ..
+        } = settings;
+        exposure.iter().try_for_each(|exposure| exposure.check_before_start(&config))?;
         config.crash_loop.skipped = self.skip_entry;
         config.crash_loop.fetched = self.fetch_snapshot;
         config.tracer = traces.tracer(&config.name)?;
 
-        let tls = acceptor("clients", client_tls.as_ref(), HTTP)?;
-        let of_peers = acceptor("peers", config.peer_tls.as_ref(), &[])?;
-        if let Some(acceptor) = &tls {
-            serving.certificates.push(("clients", acceptor.clone()));
-        }
-        if let Some(acceptor) = of_peers {
-            serving.certificates.push(("peers", acceptor));
-        }
-        tokio::spawn(warn_before_expiry(
-            client_tls.iter().chain(&config.peer_tls).cloned().collect(),
-        ));
-
+        let tls = load_certificates(client_tls.as_ref(), config.peer_tls.as_ref(), &mut serving)?;
         let mut ports = endpoints.bind(socket_mode)?;
         let me = config.members.iter().find(|member| member.name == config.name);
         let mut redis =
@@ -324,11 +340,7 @@ impl Args {
             return Ok(());
         };
         let handle = running.handle().clone();
-        if !running.may_serve() {
-            let outcome = tokio::select! {
-                outcome = stop.wait(std::slice::from_ref(&handle)) => outcome,
-                never = report(&mut starting, || StartPhase::Repairing) => match never {},
-            };
+        if let Some(outcome) = hold_back(&running, exposure, &mut starting, &mut stop).await {
             return end(running, outcome, async {}, traces).await;
         }
 
@@ -387,6 +399,30 @@ fn log_notices(unknown_variables: &[String]) {
             variable,
             "ignoring an unknown variable: `quorate serve --help` lists all names"
         );
+    }
+}
+
+/// Keeps clients from a node that may not serve them. Returns `None` once it may, or else how the
+/// process ends.
+async fn hold_back(
+    running: &Running,
+    exposure: Option<Exposure>,
+    ports: &mut [StartingPort<'_>],
+    stop: &mut StopSignals,
+) -> Option<Result<(), Failure>> {
+    let node = running.handle();
+    let stopped = stop.wait(std::slice::from_ref(node));
+    if !running.may_serve() {
+        return tokio::select! {
+            outcome = stopped => Some(outcome),
+            never = report(ports, || StartPhase::Repairing) => match never {},
+        };
+    }
+
+    let exposure = exposure?;
+    tokio::select! {
+        outcome = stopped => Some(outcome),
+        checked = exposure.check_users(node) => checked.err().map(Err),
     }
 }
 
@@ -602,8 +638,33 @@ impl Options {
         let initial_root = self.auth.initial_root(&serving.auth)?;
         let serving =
             ServerOptions { barrier: initial_root.as_ref().map(InitialRoot::barrier), ..serving };
-        Ok(Settings { endpoints, redis: self.redis, client_tls, serving, initial_root, node })
+        let trusts_client_network = self.auth.trusts_client_network();
+        let redis = self.redis;
+        Ok(Settings {
+            endpoints,
+            redis,
+            client_tls,
+            serving,
+            initial_root,
+            trusts_client_network,
+            node,
+        })
     }
+}
+
+/// Lets `serving` report the certificates of both ports, and warns before they expire. Returns the
+/// acceptor for clients.
+fn load_certificates(
+    for_clients: Option<&TlsOptions>,
+    for_peers: Option<&TlsOptions>,
+    serving: &mut ServerOptions,
+) -> Result<Option<Acceptor>, Failure> {
+    let of_clients = acceptor("clients", for_clients, HTTP)?;
+    let of_peers = acceptor("peers", for_peers, &[])?;
+    serving.certificates.extend(of_clients.clone().map(|acceptor| ("clients", acceptor)));
+    serving.certificates.extend(of_peers.map(|acceptor| ("peers", acceptor)));
+    tokio::spawn(warn_before_expiry(for_clients.into_iter().chain(for_peers).cloned().collect()));
+    Ok(of_clients)
 }
 
 fn acceptor(
@@ -739,6 +800,28 @@ mod tests {
             refusal("listen-client = 'https://a:1,unixs://b'\ncert-file = 'c'\nkey-file = 'k'"),
             None
         );
+    }
+
+    #[test]
+    fn each_client_port_beyond_loopback_needs_protection() {
+        let is_exposed = |text: &str| {
+            let options: Options = parse_file(text).expect("valid settings");
+            options.settings(Declarations::default(), false).expect("valid").exposure().is_some()
+        };
+        let tls = "cert-file = 'c'\nkey-file = 'k'";
+        let mutual = &format!("{tls}\ntrusted-ca-file = 'a'");
+        for (ports, more, expect) in [
+            ("listen-client = '127.0.0.1:1,[::1]:1,unix://a'", "listen-redis = 'unix://b'", false),
+            ("listen-metrics = '0.0.0.0:1'", "", false),
+            ("listen-client = '127.0.0.1:1,10.0.0.1:1'", "", true),
+            ("listen-client-http = '[::]:1'", "", true),
+            ("listen-redis = 'unix://b,0.0.0.0:1'", "", true),
+            ("listen-client = '0.0.0.0:1'", tls, true),
+            ("listen-client = '0.0.0.0:1'\nlisten-redis = '0.0.0.0:2'", mutual, false),
+            ("listen-client = '0.0.0.0:1,http://0.0.0.0:2'", mutual, true),
+        ] {
+            assert_eq!(is_exposed(&format!("{ports}\n{more}")), expect, "{ports} {more}");
+        }
     }
 
     #[test]

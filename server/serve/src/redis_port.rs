@@ -56,6 +56,12 @@ pub struct RedisArgs {
 }
 
 impl RedisArgs {
+    /// The TCP address to listen on, if any.
+    pub(crate) fn tcp_address(&self) -> Option<&str> {
+        let mut addresses = self.listen_redis.as_deref()?.split(',').map(str::trim);
+        addresses.find(|address| unix_path(address).is_none())
+    }
+
     /// The memory limit.
     ///
     /// # Errors

@@ -16,6 +16,10 @@ pub(crate) struct ServerAuthArgs {
     /// the password in this file [default: access control is off until `quorate user enable`]
     #[arg(long, value_name = "FILE")]
     initial_root_password_file: Option<PathBuf>,
+    /// Listen for clients beyond loopback without access control or client certificates: anyone who
+    /// can reach these ports has full access
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    trust_client_network: Option<bool>,
     /// Type of tokens for logged-in users: `simple`, or
     /// `jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m` [default: simple]
     #[arg(long, value_name = "KIND")]
@@ -56,6 +60,10 @@ impl ServerAuthArgs {
         let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
         let root = InitialRoot::new(text.trim_end_matches(['\r', '\n']), options.bcrypt_cost);
         root.map(Some).map_err(|error| failed(&error))
+    }
+
+    pub(crate) fn trusts_client_network(&self) -> bool {
+        self.trust_client_network.unwrap_or_default()
     }
 
     /// The file that only the node may read.

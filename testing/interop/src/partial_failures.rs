@@ -177,8 +177,8 @@ impl Bench<'_> {
         network::partition(&[], MEMBERS)?;
         let mut launcher = system.launcher(&self.binaries.etcd, &self.binaries.quorate, "failures");
         if system == System::Quorate {
-            // Outside of loopback, the members would need a secret.
-            launcher = launcher.flags(&["--trust-peer-network"]);
+            // Outside of loopback, the members would need a secret, and the clients a login.
+            launcher = launcher.flags(&["--trust-peer-network", "--trust-client-network"]);
         }
 
         let mut nodes =

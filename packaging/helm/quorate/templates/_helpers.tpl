@@ -185,6 +185,8 @@ spec:
 {{- end -}}
 {{- if .Values.auth.enabled -}}
   {{- $_ := set $own "initial-root-password-file" "/etc/quorate/root-password" -}}
+{{- else -}}
+  {{- $_ := set $own "trust-client-network" true -}}
 {{- end -}}
 {{- range $key := concat (keys $own) (list "name" "cluster" "cluster-state" "join" "members-file" "keyspace") -}}
   {{- if hasKey $.Values.settings $key }}{{ fail (printf "settings.%s: the chart sets this; remove it" $key) }}{{ end -}}

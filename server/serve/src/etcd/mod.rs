@@ -41,10 +41,10 @@ impl Args {
         for note in &translated.notes {
             eprintln!("quorate etcd: {note}");
         }
-        // etcd starts without protection of its peer port, and so do the scripts that start it. The
-        // node logs a warning. Web pages may use etcd, too.
+        // etcd starts without protection of its ports, and so do the scripts that start it. The
+        // node logs warnings. Web pages may use etcd, too.
         let mut arguments = translated.serve;
-        arguments.push("--trust-peer-network".to_owned());
+        arguments.extend(["--trust-peer-network", "--trust-client-network"].map(str::to_owned));
         for list in ["--cors", "--host-whitelist"] {
             if !arguments.iter().any(|argument| argument == list) {
                 arguments.extend([list.to_owned(), "*".to_owned()]);

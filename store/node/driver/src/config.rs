@@ -7,6 +7,7 @@ use quorate_node::declaration::Declarations;
 use quorate_node::{EntryId, MaintenanceOptions};
 use quorate_recovery::LoadProgress;
 use quorate_redis_data::MemoryMeter;
+use quorate_storage::DataDir;
 use quorate_tls::TlsOptions;
 use quorate_trace::Tracer;
 use quorate_types::{Bytes, ClusterId, NodeId, RowHash, StateHash};
@@ -176,6 +177,14 @@ impl Timing {
 }
 
 impl NodeConfig {
+    /// Whether the node has no data, and its settings show no cluster that exists already.
+    #[must_use]
+    pub fn starts_new_cluster(&self) -> bool {
+        let data_files = self.data_dir.iter().flat_map(|dir| DataDir::mirrored_files(dir));
+        let has_run = data_files.chain(self.members_file.clone()).any(|file| file.exists());
+        !has_run && !self.cluster_exists && self.join.is_empty()
+    }
+
     /// Adds the scheme of the members' peer URLs.
     pub(crate) fn with_schemes(mut self) -> NodeConfig {
         if self.peer_tls.is_some() {

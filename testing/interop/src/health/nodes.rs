@@ -81,7 +81,7 @@ impl Setup {
         if self.is_secure {
             launcher.flags(&["--peer-auto-tls"])
         } else {
-            launcher.without_logins().flags(&["--trust-peer-network"])
+            launcher.without_logins().flags(&["--trust-peer-network", "--trust-client-network"])
         }
     }
 }

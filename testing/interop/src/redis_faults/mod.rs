@@ -18,8 +18,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Starts the nodes in their network namespaces, with data and logs in `dir`. Waits until they have
 /// a leader.
 fn start(quorate: &Path, dir: &Path, config: &str) -> Result<Cluster, String> {
-    // Outside of loopback, the members would need a secret.
-    let flags = ["--cluster-token", "faults", "--trust-peer-network"];
+    // Outside of loopback, the members would need a secret, and the clients a login.
+    let flags = ["--cluster-token", "faults", "--trust-peer-network", "--trust-client-network"];
     let mut nodes = network::prepare(
         Launcher::new(quorate)
             .without_logins()

@@ -154,7 +154,7 @@ fn start_command(added: &pb::Member, members: &[pb::Member]) -> String {
     format!(
         "quorate serve --name {name} --data-dir /var/lib/quorate --cluster {name}={address} --join {others} \\
     --listen-client {host}:2379 --listen-redis {host}:6379 --peer-secret-file /etc/quorate/peer-secret{tls}
-Copy the secret from another member, and add the flags for certificates that it has.
+Copy the secret from another member, and add the flags for certificates and users that it has.
 If the cluster comes from `quorate init`, use its files instead. Unless they exist, this command writes them:
   quorate init{nodes} {name}={host}",
         address = address(added),
