@@ -25,6 +25,7 @@ mod json_api;
 mod keyspaces;
 mod lab;
 mod launcher;
+mod logins;
 mod maintenance;
 #[path = "../../../base/tls/tests/pki/mod.rs"]
 #[expect(dead_code, reason = "these tests give options on command lines, not as values")]

@@ -85,6 +85,8 @@ auth_calls! {
     /// Takes a role from a user.
     write_once user_revoke_role(AuthUserRevokeRoleRequest) -> AuthUserRevokeRoleResponse;
     /// Replaces the home keyspaces of a user. etcd does not have this call.
+    write_once user_add_password(AuthUserChangePasswordRequest) -> AuthChangeResponse;
+    write_once user_remove_old_password(AuthUserRemoveOldPasswordRequest) -> AuthChangeResponse;
     write_once user_set_homes(AuthUserSetHomesRequest) -> AuthChangeResponse;
     /// The roles and the homes of a user.
     read user_get(AuthUserGetRequest) -> AuthUserGetResponse;

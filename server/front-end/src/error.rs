@@ -88,6 +88,17 @@ fn refusal_status(refusal: Refusal) -> CallError {
         Refusal::PermissionDenied => (Code::PermissionDenied, "permission denied"),
         Refusal::UserExists => (Code::FailedPrecondition, "user name already exists"),
         Refusal::UserNotFound => (Code::FailedPrecondition, "user name not found"),
+        Refusal::NoPassword => (
+            Code::FailedPrecondition,
+            "the user logs in only with a certificate, so no password was added",
+        ),
+        Refusal::TooManyPasswords => (
+            Code::FailedPrecondition,
+            "the user already has two passwords, so none was added: remove the old one first",
+        ),
+        Refusal::NoOldPassword => {
+            (Code::FailedPrecondition, "the user does not have two passwords, so none was removed")
+        }
         Refusal::RoleExists => (Code::FailedPrecondition, "role name already exists"),
         Refusal::RoleNotFound => (Code::FailedPrecondition, "role name not found"),
         Refusal::RoleNotGranted => (Code::FailedPrecondition, "role is not granted to the user"),

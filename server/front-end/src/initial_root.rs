@@ -10,7 +10,8 @@
 //! is waiting for.
 
 use crate::etcd::auth::draw_secret;
-use crate::passwords::{PASSWORD_LEN_MAX_BYTES, PASSWORD_TIMEOUT};
+use crate::password_hash::PASSWORD_LEN_MAX_BYTES;
+use crate::passwords::PASSWORD_TIMEOUT;
 use crate::requests::credentials::{LOGIN_REQUIRED, name_and_password};
 use crate::server::Server;
 use http::HeaderMap;
@@ -98,9 +99,9 @@ impl StartBarrier {
         let hash = (name == ROOT).then(|| self.password_hash.clone());
         server
             .passwords
-            .matches(server.claim(&name), password, hash, PASSWORD_TIMEOUT)
+            .find(server.claim(&name), password, hash.as_slice(), PASSWORD_TIMEOUT)
             .await
-            .unwrap_or(false)
+            .is_ok_and(|found| found.is_some())
     }
 }
 

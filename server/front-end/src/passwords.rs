@@ -6,18 +6,22 @@
 //! name has two queues: one for the first attempt of a connection, and one for connections with an
 //! attempt that has not succeeded. A name without a user waits as long as others, but uses no
 //! thread that others wait for. So guesses for thousands of names delay nobody. A password that was
-//! right from an address needs no turn there again, on any port.
+//! right from an address needs no turn there again, on any port. From another address it needs a
+//! turn, but no hash, so many clients with one password cost little (ADR 86).
 //!
 //! **Invariants.** No request overtakes another one in its queue. A name without a user takes as
-//! long as a wrong password. Passwords are neither logged nor stored. The cache has an HMAC of the
-//! address, the password and its bcrypt hash, with a random key of this process. So a new password
-//! invalidates the old one.
+//! long as a wrong password. A guess from a new address is compared with nothing before its turn,
+//! and keeps that turn for a whole hash. Passwords are neither logged nor stored. The caches have
+//! an HMAC of the password and its bcrypt hash, with a random key of this process. So a new
+//! password invalidates the old one.
 
 use crate::access::{Identity, Principal, Proof};
 use crate::budget::{Budget, Permit};
 use crate::call_error::CallError;
 use crate::client::{ClientId, Origin};
 use crate::error;
+use crate::password_hash::{self, PASSWORD_LEN_MAX_BYTES};
+use quorate_driver::PasswordUses;
 use quorate_kv::Auth;
 use quorate_types::{Bytes, Lock};
 use ring::hmac;
@@ -33,17 +37,15 @@ use std::time::{Duration, Instant};
 pub(crate) const PASSWORD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of passwords that are hashed concurrently.
 const HASHING: usize = 2;
-/// bcrypt's limit.
-pub(crate) const PASSWORD_LEN_MAX_BYTES: usize = 72;
-/// The maximum number of entries in the cache.
+/// The maximum number of entries in a cache.
 const REMEMBERED_MAX: usize = 16_384;
 /// How long a cache entry is valid after its last use.
 const REMEMBERED_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 /// The turn for setting passwords, which only authenticated users do.
 const SETTING: ClientId = ClientId { origin: Origin::Certificate(0), number: 0 };
 
-/// The cache of all ports.
-static CACHE: LazyLock<Arc<Cache>> = LazyLock::new(|| Arc::new(Cache::new()));
+/// The caches of all ports.
+static CACHES: LazyLock<Arc<Caches>> = LazyLock::new(Arc::default);
 
 pub(crate) struct Passwords {
     cost: u32,
@@ -52,9 +54,10 @@ pub(crate) struct Passwords {
     hasher: RandomState,
     /// The queues in use. Only the first request of each one waits for a turn.
     queues: Mutex<HashMap<u64, Weak<Queue>>>,
-    /// How long the last check took, in nanoseconds.
+    /// How long the last hash took, in nanoseconds.
     took_ns: Arc<AtomicU64>,
-    cache: Arc<Cache>,
+    caches: Arc<Caches>,
+    uses: PasswordUses,
 }
 
 type Queue = tokio::sync::Mutex<()>;
@@ -66,6 +69,29 @@ pub(crate) struct Claim<'a> {
     pub address: IpAddr,
     /// How many attempts on this connection have not succeeded, or not yet.
     pub(crate) attempts: &'a AtomicU64,
+}
+
+/// A password, and what it is compared with.
+struct Attempt {
+    address: IpAddr,
+    password: String,
+    /// Never empty: a name without a user has a placeholder, so that it is cached like a user.
+    hashes: Vec<Bytes>,
+    has_user: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Verdict {
+    Right { position: usize },
+    Wrong,
+}
+
+#[derive(Default)]
+struct Caches {
+    /// The results for each address. A client can try passwords against them without a turn.
+    by_address: Cache,
+    /// The right passwords of all addresses. Only a client that has its turn may try them.
+    shared: Cache,
 }
 
 /// The results of recent checks.
@@ -90,14 +116,15 @@ impl Checked {
 
 impl Passwords {
     /// Hashes with this cost, an exponent of two.
-    pub fn new(cost: u32) -> Self {
+    pub fn new(cost: u32, uses: PasswordUses) -> Self {
         Passwords {
             cost,
             turns: Budget::new(HASHING),
             hasher: RandomState::new(),
             queues: Mutex::default(),
             took_ns: Arc::default(),
-            cache: CACHE.clone(),
+            caches: CACHES.clone(),
+            uses,
         }
     }
 
@@ -124,83 +151,76 @@ impl Passwords {
         let hashed = hashed.map_err(|failure| {
             CallError::internal(format!("the password cannot be hashed: {failure}"))
         })?;
-        self.cache.remember(self.cache.digest(address, &password, hashed.as_bytes()), true);
+        self.caches.remember(address, &password, hashed.as_bytes(), true);
         Ok(hashed.into())
     }
 
-    /// Checks whether `password` matches the hash. Without a hash, there is no such user, or it has
-    /// no password.
+    /// The position of the hash that `password` matches, if any. Without hashes, there is no such
+    /// user, or it has no password.
     ///
     /// # Errors
     /// If the member is overloaded.
-    pub async fn matches(
+    pub async fn find(
         &self,
         claim: Claim<'_>,
         password: String,
-        hash: Option<Bytes>,
+        hashes: &[Bytes],
         timeout: Duration,
-    ) -> Result<bool, CallError> {
+    ) -> Result<Option<usize>, CallError> {
         let is_first = claim.attempts.fetch_add(1, Ordering::Relaxed) == 0;
-        if password.len() > PASSWORD_LEN_MAX_BYTES {
-            return Ok(false);
-        }
-        // No hash begins with a zero.
-        let digest = match &hash {
-            Some(hash) => self.cache.digest(claim.address, &password, hash),
-            None => self.cache.digest(
-                claim.address,
-                &password,
-                &[b"\0", claim.user.as_bytes()].concat(),
-            ),
-        };
-        let is_right = match self.cache.recall(&digest) {
-            Some(is_right) => is_right,
+        let attempt = Attempt::new(claim, password, hashes);
+        let verdict = match self.caches.recall(&attempt) {
+            Some(verdict) => verdict,
             None => {
-                let checked = self.check(self.client(claim, is_first), digest, password, hash);
+                let checked = self.check(self.client(claim, is_first), attempt);
                 tokio::time::timeout(timeout, checked).await.map_err(|_| error::overloaded())??
             }
         };
-        claim.attempts.fetch_sub(is_right.into(), Ordering::Relaxed);
-        Ok(is_right)
+
+        let Verdict::Right { position } = verdict else { return Ok(None) };
+        claim.attempts.fetch_sub(1, Ordering::Relaxed);
+        Ok(Some(position))
     }
 
     /// Checks a password when it is its turn, and remembers the result.
-    async fn check(
-        &self,
-        client: ClientId,
-        digest: Digest,
-        password: String,
-        hash: Option<Bytes>,
-    ) -> Result<bool, CallError> {
+    async fn check(&self, client: ClientId, attempt: Attempt) -> Result<Verdict, CallError> {
         let queue = self.queue(client.number);
         let _first = queue.lock().await;
-        if let Some(is_right) = self.cache.recall(&digest) {
+        if let Some(verdict) = self.caches.recall(&attempt) {
             // Another call has found the result while this one waited.
-            return Ok(is_right);
+            return Ok(verdict);
         }
+
         let (turn, has_waited) = match self.turns.take_now(client, 1) {
             Some(turn) => (turn, false),
             None => (self.turns.take(client, 1).await, true),
         };
-        if hash.is_none() && has_waited {
+        // From here to the hash, nothing waits. So a client that gives up cannot free its turn.
+        if let Some(verdict) = self.caches.recall_shared(&attempt) {
+            return Ok(verdict);
+        }
+        if !attempt.has_user && has_waited {
             drop(turn);
             tokio::time::sleep(Duration::from_nanos(self.took_ns.load(Ordering::Relaxed))).await;
-            self.cache.remember(digest, false);
-            return Ok(false);
+            self.caches.remember(attempt.address, &attempt.password, &attempt.hashes[0], false);
+            return Ok(Verdict::Wrong);
         }
+
         let cost = self.cost;
         let took_ns = self.took_ns.clone();
-        let cache = self.cache.clone();
+        let caches = self.caches.clone();
         // The result is remembered even if the call has ended, so that its next attempt succeeds.
         work(turn, move || {
-            let start = Instant::now();
-            let is_right = verify(&password, hash.as_deref(), cost);
-            took_ns.store(
-                u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX),
-                Ordering::Relaxed,
-            );
-            cache.remember(digest, is_right);
-            is_right
+            let is_right = |hash: &Bytes| {
+                let start = Instant::now();
+                let is_right = attempt.verify(hash, cost);
+                let took = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
+                took_ns.store(took, Ordering::Relaxed);
+                caches.remember(attempt.address, &attempt.password, hash, is_right);
+                is_right
+            };
+            let found = attempt.hashes.iter().rposition(is_right);
+            found.map_or(Verdict::Wrong, |position| Verdict::Right { position })
         })
         .await
     }
@@ -227,22 +247,75 @@ impl Passwords {
     }
 }
 
-impl Cache {
-    fn new() -> Cache {
+impl Attempt {
+    fn new(claim: Claim<'_>, password: String, hashes: &[Bytes]) -> Attempt {
+        let has_user = !hashes.is_empty();
+        // No hash begins with a zero.
+        let placeholder = || vec![[b"\0", claim.user.as_bytes()].concat().into()];
+        let hashes = if has_user { hashes.to_vec() } else { placeholder() };
+        Attempt { address: claim.address, password, hashes, has_user }
+    }
+
+    /// Whether the password has this hash. Without a user, it takes as long.
+    fn verify(&self, hash: &Bytes, cost: u32) -> bool {
+        if !self.has_user {
+            let _ = black_box(bcrypt::hash_with_salt(self.password.as_bytes(), cost, [0; 16]));
+            return false;
+        }
+        password_hash::verify(&self.password, hash)
+    }
+}
+
+impl Caches {
+    /// The result, if the address has had it for the right hash, or for all.
+    fn recall(&self, attempt: &Attempt) -> Option<Verdict> {
+        let cache = &self.by_address;
+        let mut verdict = Some(Verdict::Wrong);
+        for (position, hash) in attempt.hashes.iter().enumerate().rev() {
+            match cache.recall(&cache.digest(Some(attempt.address), &attempt.password, hash)) {
+                Some(true) => return Some(Verdict::Right { position }),
+                Some(false) => {}
+                None => verdict = None,
+            }
+        }
+        verdict
+    }
+
+    /// The result, if the password was right from any address. The caller must have a turn.
+    fn recall_shared(&self, attempt: &Attempt) -> Option<Verdict> {
+        let Attempt { address, password, hashes, .. } = attempt;
+        let is_known =
+            |hash: &Bytes| self.shared.recall(&self.shared.digest(None, password, hash)).is_some();
+        let position = hashes.iter().rposition(is_known)?;
+        self.remember(*address, password, &hashes[position], true);
+        Some(Verdict::Right { position })
+    }
+
+    fn remember(&self, address: IpAddr, password: &str, hash: &[u8], is_right: bool) {
+        self.by_address.remember(self.by_address.digest(Some(address), password, hash), is_right);
+        if is_right {
+            self.shared.remember(self.shared.digest(None, password, hash), true);
+        }
+    }
+}
+
+impl Default for Cache {
+    fn default() -> Cache {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &ring::rand::SystemRandom::new());
         Cache {
             key: key.expect("the operating system provides random numbers"),
             checked: Mutex::default(),
         }
     }
+}
 
-    /// It includes the address, because a client can try passwords against the cache without
-    /// waiting for turns.
-    fn digest(&self, address: IpAddr, password: &str, hash: &[u8]) -> Digest {
+impl Cache {
+    fn digest(&self, address: Option<IpAddr>, password: &str, hash: &[u8]) -> Digest {
         let mut context = hmac::Context::with_key(&self.key);
         context.update(&match address {
-            IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
-            IpAddr::V6(address) => address.octets(),
+            Some(IpAddr::V4(address)) => address.to_ipv6_mapped().octets(),
+            Some(IpAddr::V6(address)) => address.octets(),
+            None => [0; 16],
         });
         context.update(&(hash.len() as u64).to_le_bytes());
         context.update(hash);
@@ -271,15 +344,6 @@ impl Cache {
     }
 }
 
-/// Whether the password has this hash. Without a hash, it takes as long.
-fn verify(password: &str, hash: Option<&[u8]>, cost: u32) -> bool {
-    let Some(hash) = hash else {
-        let _ = black_box(bcrypt::hash_with_salt(password.as_bytes(), cost, [0; 16]));
-        return false;
-    };
-    bcrypt::verify(password.as_bytes(), str::from_utf8(hash).unwrap_or_default()).unwrap_or(false)
-}
-
 /// Runs the work on a thread for blocking work. It keeps the turn until the work is done, even if
 /// its call has ended.
 async fn work<T: Send + 'static>(
@@ -291,11 +355,6 @@ async fn work<T: Send + 'static>(
         work()
     });
     done.await.map_err(|_| CallError::internal("hashing the password failed on this member"))
-}
-
-/// Whether this looks like the result of [`Passwords::hash`].
-pub(crate) fn is_hash(text: &[u8]) -> bool {
-    str::from_utf8(text).is_ok_and(|text| text.parse::<bcrypt::HashParts>().is_ok())
 }
 
 impl Principal {
@@ -312,11 +371,14 @@ impl Principal {
     ) -> Result<Principal, CallError> {
         let Claim { user: name, address, .. } = claim;
         let user = auth.user(name);
-        let hash =
-            user.filter(|user| !user.is_disabled()).and_then(|user| user.password_hash.clone());
-        let proof = match passwords.matches(claim, password, hash, timeout).await? {
-            true => Proof::Password(Identity::of(auth, name)),
-            false => Proof::WrongPassword(user.map(|_| name.to_owned())),
+        let enabled = user.filter(|user| !user.is_disabled());
+        let hashes = enabled.map_or(&[][..], |user| &user.password_hashes);
+        let proof = match passwords.find(claim, password, hashes, timeout).await? {
+            Some(position) => {
+                let password = Some(passwords.uses.begin(password_hash::id(&hashes[position])));
+                Proof::Password(Identity { password, ..Identity::of(auth, name) })
+            }
+            None => Proof::WrongPassword(user.map(|_| name.to_owned())),
         };
         Ok(Principal { address, proof })
     }
@@ -334,9 +396,14 @@ mod tests {
     const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
     const GUESSES: usize = 100;
 
-    /// With a cache of its own, and the hash of `secret`, which was set elsewhere.
+    /// With empty caches of its own.
+    fn restarted() -> Passwords {
+        Passwords { caches: Arc::default(), ..Passwords::new(4, PasswordUses::default()) }
+    }
+
+    /// With caches of its own, and the hash of `secret`, which was set elsewhere.
     async fn passwords() -> (Passwords, Bytes) {
-        let passwords = Passwords { cache: Arc::new(Cache::new()), ..Passwords::new(4) };
+        let passwords = restarted();
         let hash = passwords.hash("secret".into(), ELSEWHERE, TIMEOUT).await.unwrap();
         (passwords, hash)
     }
@@ -350,7 +417,7 @@ mod tests {
         hash: Option<&Bytes>,
     ) -> bool {
         let claim = Claim { user: &user, address: HERE, attempts: &AtomicU64::new(failed) };
-        all.matches(claim, text, hash.cloned(), TIMEOUT).await.unwrap()
+        all.find(claim, text, hash.cloned().as_slice(), TIMEOUT).await.unwrap().is_some()
     }
 
     async fn login(passwords: &Passwords, password: &str, hash: &Bytes) -> bool {
@@ -365,7 +432,7 @@ mod tests {
     #[tokio::test]
     async fn a_password_matches_its_own_hash_only() {
         let (passwords, hash) = passwords().await;
-        assert!(is_hash(&hash) && !is_hash(b"secret"));
+        assert!(password_hash::is_bcrypt(&hash) && !password_hash::is_bcrypt(b"secret"));
         for (password, expect) in
             [("secret", true), ("Secret", false), ("", false), ("secret", true)]
         {
@@ -392,14 +459,63 @@ mod tests {
         assert_eq!(login(&passwords, "secret", &hash).now_or_never(), Some(true));
         let attempts = AtomicU64::new(0);
         let claim = Claim { user: "ann", address: ELSEWHERE, attempts: &attempts };
-        assert!(
-            passwords
-                .matches(claim, "secret".into(), Some(hash), TIMEOUT)
-                .now_or_never()
-                .unwrap()
-                .unwrap()
-        );
+        let found = passwords.find(claim, "secret".into(), &[hash], TIMEOUT).now_or_never();
+        assert_eq!(found.unwrap().unwrap(), Some(0));
         assert_eq!(attempts.into_inner(), 0, "the attempt has succeeded");
+    }
+
+    /// An attempt for `ann` from the address with this number.
+    async fn find_from(
+        all: &Passwords,
+        number: u32,
+        text: &str,
+        hashes: &[Bytes],
+    ) -> Option<usize> {
+        let address = Ipv4Addr::from_bits(number).into();
+        let claim = Claim { user: "ann", address, attempts: &AtomicU64::new(0) };
+        all.find(claim, text.to_owned(), hashes, TIMEOUT).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn each_of_two_passwords_is_found_with_and_without_the_caches() {
+        let (passwords, old) = passwords().await;
+        let hashes = [old, passwords.hash("next".into(), ELSEWHERE, TIMEOUT).await.unwrap()];
+        let passwords = restarted();
+        for number in [1, 1, 2] {
+            for (text, expect) in [("wrong", None), ("secret", Some(0)), ("next", Some(1))] {
+                assert_eq!(find_from(&passwords, number, text, &hashes).await, expect, "{text}");
+            }
+        }
+        assert_eq!(find_from(&passwords, 1, "secret", &hashes[1..]).await, None, "it was removed");
+    }
+
+    #[tokio::test]
+    async fn after_a_restart_one_hash_serves_all_addresses_with_the_password() {
+        let hashes = [passwords().await.1];
+        let passwords = restarted();
+        assert_eq!(find_from(&passwords, 0, "secret", &hashes).await, Some(0));
+
+        passwords.took_ns.store(0, Ordering::Relaxed);
+        let logins = (1..=1_000).map(|number| find_from(&passwords, number, "secret", &hashes));
+        assert_eq!(join_all(logins).await, [Some(0); 1_000]);
+        assert_eq!(passwords.took_ns.load(Ordering::Relaxed), 0, "nothing was hashed");
+    }
+
+    #[tokio::test]
+    async fn a_guess_from_a_new_address_needs_a_turn_and_a_hash() {
+        let (passwords, hash) = passwords().await;
+        let hashes = [hash];
+        let busy = occupy(&passwords);
+        for text in ["secret", "wrong"] {
+            assert_eq!(find_from(&passwords, 1, text, &hashes).now_or_never(), None, "{text}");
+        }
+        drop(busy);
+
+        for number in [1, 2] {
+            passwords.took_ns.store(0, Ordering::Relaxed);
+            assert_eq!(find_from(&passwords, number, "wrong", &hashes).await, None);
+            assert_ne!(passwords.took_ns.load(Ordering::Relaxed), 0, "it was hashed");
+        }
     }
 
     /// The guesses make no progress after they have arrived, so a login behind one of them would
@@ -460,8 +576,8 @@ mod tests {
 
     #[test]
     fn guesses_do_not_push_out_what_is_right() {
-        let cache = Cache::new();
-        let digest = |number: usize| cache.digest(HERE, &number.to_string(), b"");
+        let cache = Cache::default();
+        let digest = |number: usize| cache.digest(Some(HERE), &number.to_string(), b"");
         cache.remember(digest(0), true);
         (1..=2 * REMEMBERED_MAX).for_each(|number| cache.remember(digest(number), false));
         assert_eq!(cache.recall(&digest(0)), Some(true));

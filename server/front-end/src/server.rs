@@ -130,8 +130,9 @@ impl Server {
         let address = Ipv4Addr::UNSPECIFIED.into();
         let client = clients.of(&PeerIdentity(None), address);
 
-        let tokens = Arc::new(Tokens::new(handle.cluster_id(), &options.auth));
-        let passwords = Arc::new(Passwords::new(options.auth.bcrypt_cost));
+        let uses = &handle.meters().passwords;
+        let tokens = Arc::new(Tokens::new(handle.cluster_id(), &options.auth, uses.clone()));
+        let passwords = Arc::new(Passwords::new(options.auth.bcrypt_cost, uses.clone()));
         let command_keys = Arc::new(CommandKeys::new(&handle));
         let redis = RedisStore::new(&handle, options.auth.bcrypt_cost);
 

@@ -39,6 +39,8 @@ pub struct NodeStatus {
     pub repair_after_ms: Option<u64>,
     /// Whether clients have to log in.
     pub access_control: bool,
+    /// The users with two passwords, sorted by name.
+    pub password_rotations: Vec<PasswordRotation>,
     /// Whether other machines can reach its client URLs.
     pub is_exposed: bool,
     /// The `host:port` that it advertises to Redis clients.
@@ -238,6 +240,17 @@ quorate_types::named! {
         Resolved = "resolved",
         Job = "job",
     }
+}
+
+/// A user with an old and a new password, and how long the clients of a node have not used each.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PasswordRotation {
+    pub user: String,
+    /// 0 while a Redis connection or a stream that logged in with the password is open. `null` if
+    /// nobody has used it since the start of the node.
+    pub old_idle_ms: Option<u64>,
+    pub new_idle_ms: Option<u64>,
 }
 
 /// A running job.

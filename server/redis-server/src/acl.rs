@@ -13,6 +13,7 @@ use std::sync::LazyLock;
 /// Each script carries the rights of its user.
 const PATTERNS_MAX: usize = 64;
 const RULE_LEN_MAX_BYTES: usize = 512;
+const ALL_COMMANDS: &str = "+@all";
 
 static COMMANDS: LazyLock<Vec<(String, Vec<&'static str>)>> =
     LazyLock::new(|| categorized(table::commands()));
@@ -26,7 +27,7 @@ pub struct Acl {
     /// Such as `&news:*`. `None`: those that are named like its keys.
     pub channels: Option<Vec<String>>,
     /// Such as `-@all` and `+get`. The last one that concerns a command decides. Without one, it is
-    /// permitted.
+    /// permitted, but not [granted](Acl::grants).
     pub commands: Vec<String>,
 }
 
@@ -107,10 +108,10 @@ impl Acl {
             ("resetchannels", _) => self.channels = Some(Vec::new()),
             ("allkeys", _) => self.apply("~*")?,
             ("allchannels", _) => self.apply("&*")?,
-            ("allcommands" | "+@all", _) => self.commands.clear(),
+            ("allcommands" | "+@all", _) => self.commands = vec![ALL_COMMANDS.to_owned()],
             ("nocommands" | "-@all", _) => self.commands = Acl::nothing().commands,
-            // These are always so.
-            ("sanitize-payload" | "clearselectors" | "alldbs", _) => {}
+            // Payloads are always checked, and there are no selectors and no rules for databases.
+            ("sanitize-payload" | "skip-sanitize-payload" | "clearselectors" | "alldbs", _) => {}
             (_, Some((marker @ ("" | "%rw" | "%wr"), _))) => {
                 add_pattern(&mut self.keys, "~", &rule[marker.len() + 1..])?;
             }
@@ -146,15 +147,18 @@ impl Acl {
         Ok(())
     }
 
-    /// Changes the rights that roles give in a keyspace. Patterns count only in a home of the user.
-    pub fn apply_to(&self, rights: &mut Rights, is_home: bool) {
+    /// Changes the rights that roles give in a keyspace. Its patterns count only with
+    /// `has_patterns`.
+    pub fn apply_to(&self, rights: &mut Rights, has_patterns: bool) {
         let spans = |rules: &[String], marker: &str| -> Vec<Span> {
             rules.iter().filter_map(|rule| span(rule.strip_prefix(marker)?)).collect()
         };
-        if let Some(channels) = self.channels.as_ref().filter(|_| is_home || !rights.is_empty()) {
+        if let Some(channels) =
+            self.channels.as_ref().filter(|_| has_patterns || !rights.is_empty())
+        {
             rights.set_channels(spans(channels, "&"));
         }
-        if is_home {
+        if has_patterns {
             let write = spans(&self.keys, "~");
             rights.grant(&[spans(&self.keys, "%R~"), write.clone()].concat(), &write);
         }
@@ -162,21 +166,31 @@ impl Acl {
         rights.deny(&denied.map(|(name, _)| name.as_str()).collect::<Vec<_>>());
     }
 
-    fn denies(&self, command: &(String, Vec<&str>)) -> bool {
-        self.commands
-            .iter()
-            .rfind(|rule| concerns(&rule[1..], command))
-            .is_some_and(|rule| rule.starts_with('-'))
+    fn last_rule(&self, command: &(String, Vec<&str>)) -> Option<&String> {
+        self.commands.iter().rfind(|rule| concerns(&rule[1..], command))
     }
 
-    /// The rules for commands, beginning with one for all.
+    fn denies(&self, command: &(String, Vec<&str>)) -> bool {
+        self.last_rule(command).is_some_and(|rule| rule.starts_with('-'))
+    }
+
+    /// Whether a rule permits the command with this name. A user with only roles may run most
+    /// commands, but nobody has decided that it sees other users with them.
     #[must_use]
-    pub fn command_rules(&self) -> String {
-        let all = self.commands.first().is_none_or(|first| first != "-@all").then_some("+@all");
-        all.into_iter()
-            .chain(self.commands.iter().map(String::as_str))
-            .collect::<Vec<_>>()
-            .join(" ")
+    pub fn grants(&self, name: &str) -> bool {
+        let command = COMMANDS.iter().find(|(known, _)| known == name);
+        command
+            .and_then(|command| self.last_rule(command))
+            .is_some_and(|rule| rule.starts_with('+'))
+    }
+
+    /// The rules as Redis shows them: those for commands begin with one for all.
+    #[must_use]
+    pub fn with_rule_for_all(mut self) -> Acl {
+        if self.commands.first().is_none_or(|first| first[1..] != ALL_COMMANDS[1..]) {
+            self.commands.insert(0, ALL_COMMANDS.to_owned());
+        }
+        self
     }
 }
 
@@ -189,7 +203,7 @@ impl fmt::Display for Acl {
             f.write_str(" resetchannels")?;
         }
         self.channels.iter().flatten().try_for_each(|rule| write!(f, " {rule}"))?;
-        write!(f, " {}", self.command_rules())
+        self.commands.iter().try_for_each(|rule| write!(f, " {rule}"))
     }
 }
 
@@ -239,6 +253,22 @@ mod tests {
             ("~a* %R~b", "get b", "get b2"),
         ] {
             assert!(permits(rules, permitted) && !permits(rules, denied), "{rules}");
+        }
+    }
+
+    #[test]
+    fn only_a_written_rule_grants_a_command() {
+        for (rules, expect) in [
+            ("", false),
+            ("on -flushall", false),
+            ("+@all -@dangerous", false),
+            ("-@all +slowlog|len", false),
+            ("+@all", true),
+            ("+slowlog", true),
+            ("-@all +@admin", true),
+        ] {
+            let stored = Acl::of(rules).to_string();
+            assert_eq!(Acl::of(&stored).grants("slowlog|get"), expect, "{rules}");
         }
     }
 

@@ -61,6 +61,7 @@ pub(crate) struct ClientInfo {
     pub(crate) library: [Bytes; 2],
     pub(crate) user: String,
     pub(crate) login: Option<Login>,
+    pub(crate) is_tenant: bool,
     pub(crate) homes: Homes,
     /// The databases of its subscriptions, with the ids of their topics. It ends if one gets
     /// another id.
@@ -145,6 +146,7 @@ impl Connected {
             library: Default::default(),
             user: String::new(),
             login: None,
+            is_tenant: false,
             homes: Homes::default(),
             listens_to: BTreeSet::new(),
             caches_from: BTreeSet::new(),

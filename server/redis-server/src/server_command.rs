@@ -158,6 +158,16 @@ impl ServerCommand {
         self.flags & flag::NO_AUTH != 0
     }
 
+    /// Whether Redis has it in the category `@admin`.
+    pub(crate) fn has_admin_flag(&self) -> bool {
+        self.flags & flag::ADMIN != 0
+    }
+
+    /// Whether it waits for something else than its execution.
+    pub(crate) fn is_blocking(&self) -> bool {
+        self.flags & flag::BLOCKING != 0
+    }
+
     /// Whether it reads or changes the state of other clients.
     pub(crate) fn is_administration(&self) -> bool {
         ["client|pause", "client|unpause", "config|resetstat", "config|set", "monitor"]

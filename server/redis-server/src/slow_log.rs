@@ -25,8 +25,38 @@ pub struct SlowLog {
     pub(crate) len_max: AtomicU64,
     pub(crate) clients: OnceLock<Arc<Clients>>,
     next_id: AtomicU64,
-    /// Newest first, each with its login. A later user can have the same name.
-    entries: Mutex<VecDeque<(Option<Login>, Reply)>>,
+    /// Newest first.
+    entries: Mutex<VecDeque<Entry>>,
+}
+
+struct Entry {
+    login: Option<Login>,
+    /// Whether a tenant has sent the command, or it has used the keyspace of one.
+    is_of_tenant: bool,
+    reply: Reply,
+}
+
+/// The entries that a client sees.
+pub(crate) enum Visible {
+    All,
+    /// Those of the user with this login. `has_others`: also all that concern no tenant.
+    Some {
+        login: Option<Login>,
+        has_others: bool,
+    },
+}
+
+impl Visible {
+    fn includes(&self, entry: &Entry) -> bool {
+        /// A later user can have the same name. The password does not matter.
+        fn user(login: &Login) -> (&str, u64) {
+            (&login.user, login.since)
+        }
+
+        let Visible::Some { login, has_others } = self else { return true };
+        login.as_ref().map(user) == entry.login.as_ref().map(user)
+            || *has_others && !entry.is_of_tenant
+    }
 }
 
 impl Default for SlowLog {
@@ -54,10 +84,11 @@ impl SlowLog {
     }
 
     /// Adds a command of a connected client. It has `count` arguments, which begin with these. It
-    /// was executed together with `others`.
+    /// was executed together with `others`, and `is_of_tenant` says whether in a tenant's keyspace.
     pub fn add(
         &self,
         client: u64,
+        is_of_tenant: bool,
         arguments: &[Bytes],
         count: usize,
         others: usize,
@@ -75,7 +106,8 @@ impl SlowLog {
             arguments
                 .push(Reply::Bulk(format!("... (together with {others} more commands)").into()));
         }
-        let user = connected.seen().login.clone();
+        let login = connected.seen().login.clone();
+        let is_of_tenant = is_of_tenant || connected.seen().is_tenant;
         let name = shortened(&connected.seen().name);
         let unix_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let mut entries = self.entries.hold();
@@ -87,19 +119,18 @@ impl SlowLog {
             Reply::Bulk(connected.address.to_string().into()),
             name,
         ];
-        entries.push_front((user, Reply::Array(fields)));
+        entries.push_front(Entry { login, is_of_tenant, reply: Reply::Array(fields) });
         entries.truncate(self.len_max.load(Relaxed).min(ENTRIES_MAX) as usize);
     }
 
-    /// The newest entries of one user, or of all.
-    pub(crate) fn newest(&self, user: Option<&Option<Login>>, count: usize) -> Vec<Reply> {
+    pub(crate) fn newest(&self, visible: &Visible, count: usize) -> Vec<Reply> {
         let entries = self.entries.hold();
-        let own = entries.iter().filter(|(owner, _)| user.is_none_or(|user| user == owner));
-        own.take(count).map(|(_, entry)| entry.clone()).collect()
+        let shown = entries.iter().filter(|entry| visible.includes(entry));
+        shown.take(count).map(|entry| entry.reply.clone()).collect()
     }
 
-    pub(crate) fn reset(&self, user: Option<&Option<Login>>) {
-        self.entries.hold().retain(|(owner, _)| user.is_some_and(|user| user != owner));
+    pub(crate) fn reset(&self, visible: &Visible) {
+        self.entries.hold().retain(|entry| !visible.includes(entry));
     }
 }
 

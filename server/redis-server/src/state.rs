@@ -58,6 +58,8 @@ pub(crate) struct ConnectionState {
     pub(crate) is_administrator: bool,
     /// [`Session::is_tenant`](crate::Session::is_tenant), set at the same time.
     pub(crate) is_tenant: bool,
+    /// [`Session::may_see_others`](crate::Session::may_see_others), set at the same time.
+    pub(crate) sees_others: bool,
     pub(crate) wanted: ReplyMode,
     /// Whether its reads count for eviction (`CLIENT NO-TOUCH`).
     pub(crate) touches: bool,
@@ -92,6 +94,7 @@ impl ConnectionState {
             first_database: 0,
             is_administrator: false,
             is_tenant: false,
+            sees_others: false,
             wanted: ReplyMode::All,
             touches: true,
             reads_here: false,
@@ -113,11 +116,12 @@ impl ConnectionState {
 
     /// Whether this connection may see, unblock and close another one.
     pub(crate) fn may_see(&self, other: &Connected) -> bool {
-        self.is_administrator || {
-            // The other one can be this one, so the two are not locked together.
-            let user = other.seen().user.clone();
-            user == self.connected().seen().user
+        if self.is_administrator || self.sees_others && !other.seen().is_tenant {
+            return true;
         }
+        // The other one can be this one, so the two are not locked together.
+        let user = other.seen().user.clone();
+        user == self.connected().seen().user
     }
 
     /// The connection relies on messages from this keyspace, which contains `database` now.

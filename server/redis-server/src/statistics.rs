@@ -1,7 +1,7 @@
 //! How often each command was executed on a port, and how long clients waited for it.
 //!
 //! Commands that arrive together are executed together. So they are counted together, and share the
-//! time.
+//! time. Blocking commands count without any time.
 
 use bytes::Bytes;
 use quorate_redis_data::{Spec, commands};

@@ -182,6 +182,12 @@ pub trait Session: Send + 'static {
     /// users.
     fn may_administer(&self) -> bool;
 
+    /// Whether this command also concerns the connections and slow commands of other users, except
+    /// those of tenants.
+    fn may_see_others(&self, _command: &str) -> bool {
+        false
+    }
+
     /// Whether `CONFIG SET notify-keyspace-events` of this user changes the setting of the keyspace
     /// with this database.
     fn has_own_notifications(&self, _database: u16) -> bool {
@@ -341,9 +347,10 @@ pub trait Session: Send + 'static {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Login {
     pub user: String,
-    /// Identifies the user's password. It changes with it, and is never used again if the user is
-    /// deleted.
+    /// It changes when all logins of the user end, and is never used again if the user is deleted.
     pub since: u64,
+    /// Identifies the password of the login, if it had one.
+    pub password: Option<u32>,
 }
 
 /// How many nodes a request needs. `None`: as the keyspace declares.

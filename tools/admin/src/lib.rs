@@ -22,6 +22,7 @@ mod preview;
 pub mod redis;
 pub mod redis_keys;
 pub mod role;
+mod rotations;
 pub mod saga;
 pub mod snapshot;
 pub mod status;

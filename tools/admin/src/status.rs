@@ -153,6 +153,7 @@ fn print(survey: &Survey) {
         survey.health.keyspaces.iter().filter_map(|keyspace| cache(survey, &keyspace.name));
     caches
         .chain(survey.health.keyspaces.iter().filter_map(omission))
+        .chain(crate::rotations::lines(survey.statuses()))
         .for_each(|line| println!("{line}"));
 }
 

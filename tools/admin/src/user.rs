@@ -73,13 +73,7 @@ enum Command {
         /// Name of the role
         role: String,
     },
-    /// Change the password of a user
-    #[command(after_help = "Example:\n  quorate user passwd ann")]
-    Passwd {
-        /// Without a password, a random one is printed
-        #[arg(value_name = "NAME[:PASSWORD]")]
-        login: String,
-    },
+    Passwd(Passwd),
     /// Enable access control. The user root must have the role root
     #[command(after_help = "Example:\n  quorate user enable")]
     Enable,
@@ -120,6 +114,28 @@ struct Create {
     roles: Vec<String>,
 }
 
+/// Change the password of a user, at once or without an outage
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate user passwd ann
+  quorate user passwd shop --add
+  quorate user passwd shop --remove-old
+
+Without a flag, the new password replaces all others, and all clients of the user must log in again.
+
+To rotate a password without an outage, add the new one, and give it to the clients. `quorate status` shows where the old one is still used. Then remove it.")]
+struct Passwd {
+    /// Without a password, a random one is printed
+    #[arg(value_name = "NAME[:PASSWORD]")]
+    login: String,
+    /// Add a second password. The old one and its logins stay valid
+    #[arg(long)]
+    add: bool,
+    /// Remove the older one of two passwords. Clients that have logged in with it are disconnected
+    #[arg(long, conflicts_with = "add")]
+    remove_old: bool,
+}
+
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
         block_on(async {
@@ -140,17 +156,7 @@ impl Args {
                     return role::deleted("user", &name, self.json);
                 }
                 Command::Create(add) => add.run(&client).await?,
-                Command::Passwd { login } => {
-                    let (name, password, drawn) = credentials(&login)?;
-                    let request = pb::AuthUserChangePasswordRequest {
-                        name: name.clone(),
-                        password,
-                        ..Default::default()
-                    };
-                    client.user_change_password(request).await?;
-                    // The login of this command may have ended with the old password.
-                    return print(&json!({ "name": name, "password": drawn }), self.json);
-                }
+                Command::Passwd(passwd) => return passwd.run(&client, self.json).await,
                 Command::Show { name } => (name, None),
                 Command::Home { name, homes, .. } => {
                     client
@@ -213,6 +219,39 @@ async fn is_only_owner(client: &Client, name: &str) -> Result<bool, Failure> {
         }
     }
     Ok(true)
+}
+
+impl Passwd {
+    async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
+        if self.remove_old {
+            if self.login.contains(':') {
+                return Err(Failure::Usage(
+                    "--remove-old needs a name without a password".to_owned(),
+                ));
+            }
+            let request = pb::AuthUserRemoveOldPasswordRequest { name: self.login.clone() };
+            client.user_remove_old_password(request).await?;
+            if json {
+                return Ok(print_json(&json!({ "name": self.login }))?);
+            }
+            println!("removed the old password of user {}", self.login);
+            return Ok(());
+        }
+
+        let (name, password, drawn) = credentials(&self.login)?;
+        let request = pb::AuthUserChangePasswordRequest {
+            name: name.clone(),
+            password,
+            ..Default::default()
+        };
+        if self.add {
+            client.user_add_password(request).await?;
+        } else {
+            client.user_change_password(request).await?;
+        }
+        // The login of this command may have ended with the old password, so it reads nothing more.
+        print(&json!({ "name": name, "password": drawn }), json)
+    }
 }
 
 impl Create {

@@ -22,6 +22,9 @@ pub struct User {
     /// not in etcd: rules for Redis data
     #[prost(string, tag = "101")]
     pub acl: ::prost::alloc::string::String,
+    /// not in etcd: the hash of a password that is being replaced, and still valid
+    #[prost(bytes = "bytes", tag = "102")]
+    pub old_password: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Permission {

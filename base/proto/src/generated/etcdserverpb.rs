@@ -926,6 +926,11 @@ pub struct AuthUserSetHomesRequest {
     pub homes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuthUserRemoveOldPasswordRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthRoleKeyspaceRequest {
     #[prost(string, tag = "1")]
     pub role: ::prost::alloc::string::String,
@@ -991,6 +996,8 @@ client! { auth_client::AuthClient {
     unary role_grant_permission "/etcdserverpb.Auth/RoleGrantPermission" AuthRoleGrantPermissionRequest => AuthRoleGrantPermissionResponse;
     unary role_revoke_permission "/etcdserverpb.Auth/RoleRevokePermission" AuthRoleRevokePermissionRequest => AuthRoleRevokePermissionResponse;
     unary user_set_homes "/etcdserverpb.Auth/UserSetHomes" AuthUserSetHomesRequest => AuthChangeResponse;
+    unary user_add_password "/etcdserverpb.Auth/UserAddPassword" AuthUserChangePasswordRequest => AuthChangeResponse;
+    unary user_remove_old_password "/etcdserverpb.Auth/UserRemoveOldPassword" AuthUserRemoveOldPasswordRequest => AuthChangeResponse;
     unary role_grant_keyspace "/etcdserverpb.Auth/RoleGrantKeyspace" AuthRoleKeyspaceRequest => AuthChangeResponse;
     unary role_revoke_keyspace "/etcdserverpb.Auth/RoleRevokeKeyspace" AuthRoleKeyspaceRequest => AuthChangeResponse;
 }}

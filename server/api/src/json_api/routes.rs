@@ -67,6 +67,8 @@ pub(crate) const PATHS: &[(&str, Method)] = &[
     ("auth/role/revoke", Method::RoleRevokePermission),
     // These are not in etcd.
     ("auth/user/sethomes", Method::UserSetHomes),
+    ("auth/user/addpw", Method::UserAddPassword),
+    ("auth/user/removeoldpw", Method::UserRemoveOldPassword),
     ("auth/role/grantkeyspace", Method::RoleGrantKeyspace),
     ("auth/role/revokekeyspace", Method::RoleRevokeKeyspace),
     ("lock/lock", Method::Lock),

@@ -11,7 +11,7 @@ mod tokens;
 pub use jwt::JwtKeys;
 pub use options::{AuthOptions, AuthOptionsError, TokenKind};
 pub use principal::Principal;
-pub(crate) use principal::{Identity, Proof};
+pub(crate) use principal::{Identity, Proof, is_login_valid};
 pub use rights::Right;
 pub use tokens::Tokens;
 

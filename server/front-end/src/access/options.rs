@@ -257,16 +257,21 @@ mod tests {
             public.display()
         );
         let auth = Auth::default();
+        let ann = crate::access::Identity::of(&auth, "ann");
         for text in [shared, parted] {
             let options = AuthOptions::new(&text, Duration::from_secs(1), 10).unwrap();
             assert!(matches!(options.tokens, TokenKind::Jwt(_)));
-            let tokens = Tokens::new(quorate_types::ClusterId(1), &options);
+            let tokens = Tokens::new(
+                quorate_types::ClusterId(1),
+                &options,
+                quorate_driver::PasswordUses::default(),
+            );
             let now = SystemTime::now();
-            let token = tokens.issue(&auth, "ann", now).unwrap();
+            let token = tokens.issue(&auth, &ann, now).unwrap();
             let caller = tokens.identity(&token, &auth, now).unwrap();
             assert_eq!((caller.name.as_str(), caller.bound_to), ("ann", Some(1)));
             assert_eq!(tokens.revision_hint(&token), Some(1));
-            let old = tokens.issue(&auth, "ann", now - Duration::from_secs(61)).unwrap();
+            let old = tokens.issue(&auth, &ann, now - Duration::from_secs(61)).unwrap();
             assert_eq!(tokens.identity(&old, &auth, now), None);
             assert_eq!(tokens.identity(&token[..token.len() - 2], &auth, now), None);
         }

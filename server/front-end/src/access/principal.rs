@@ -6,7 +6,8 @@
 use crate::call_error::CallError;
 use crate::error;
 use crate::failure::Cause;
-use quorate_driver::{AuditEvent, Keyspace, Requester, audit_name};
+use crate::password_hash;
+use quorate_driver::{AuditEvent, Keyspace, PasswordUse, Requester, audit_name};
 use quorate_kv::{Auth, By, Need, Scope, User, View};
 use quorate_tls::ClientAddress;
 use quorate_types::Bytes;
@@ -24,7 +25,7 @@ pub struct Principal {
 pub(crate) enum Proof {
     /// The client has no credentials, or access control is disabled.
     None,
-    /// Its token is forged, expired, or from before a change of the password.
+    /// Its token is forged, expired, or from a password that was removed.
     InvalidToken,
     /// With the user, if there is one. An unknown name may be a password in the wrong field.
     WrongPassword(Option<String>),
@@ -44,20 +45,42 @@ pub(crate) struct Identity {
     pub admitted_at: u64,
     /// The revision of users and roles that the token is bound to, if any.
     pub bound_to: Option<u64>,
-    /// The user's [`User::since`], if the credentials end with a change of the password.
+    /// The user's [`User::since`], if the credentials end when that changes.
     pub since: Option<u64>,
+    /// The password of the login. The credentials end when the user no longer has it.
+    pub password: Option<PasswordUse>,
 }
 
 impl Identity {
-    /// The user with this name, until it is deleted or has another password.
+    /// The user with this name, until its [`User::since`] changes.
     pub fn of(auth: &Auth, name: &str) -> Identity {
         let since = auth.user(name).map(|user| user.since);
-        Identity { name: name.to_owned(), admitted_at: auth.revision(), bound_to: None, since }
+        Identity {
+            name: name.to_owned(),
+            admitted_at: auth.revision(),
+            bound_to: None,
+            since,
+            password: None,
+        }
     }
 
     pub fn is_current(&self, auth: &Auth) -> bool {
-        self.since.is_none() || self.since == auth.user(&self.name).map(|user| user.since)
+        self.since.is_none() || auth.user(&self.name).is_some_and(|user| self.is_current_for(user))
     }
+
+    fn is_current_for(&self, user: &User) -> bool {
+        self.since.is_none_or(|since| is_login_valid(user, since, self.password_id()))
+    }
+
+    pub fn password_id(&self) -> Option<u32> {
+        self.password.as_ref().map(PasswordUse::id)
+    }
+}
+
+/// Whether a login with this [`User::since`] and the password with this id, if any, still counts.
+pub(crate) fn is_login_valid(user: &User, since: u64, password: Option<u32>) -> bool {
+    let has = |id| user.password_hashes.iter().any(|hash| password_hash::id(hash) == id);
+    user.since == since && password.is_none_or(has)
 }
 
 impl Principal {
@@ -102,9 +125,8 @@ impl Principal {
     /// Its user, if access control is enabled and the credentials still count.
     pub(crate) fn user<'a>(&self, auth: &'a Auth) -> Option<&'a User> {
         let identity = self.identity().filter(|_| auth.is_enabled())?;
-        auth.user(&identity.name).filter(|user| {
-            !user.is_disabled() && identity.since.is_none_or(|since| since == user.since)
-        })
+        auth.user(&identity.name)
+            .filter(|user| !user.is_disabled() && identity.is_current_for(user))
     }
 
     /// The same client, for whom an unconfirmed login counts.

@@ -120,6 +120,8 @@ mod tests {
             "RoleGrantPermission",
             "RoleRevokePermission",
             "UserSetHomes",
+            "UserAddPassword",
+            "UserRemoveOldPassword",
             "RoleGrantKeyspace",
             "RoleRevokeKeyspace",
         ];

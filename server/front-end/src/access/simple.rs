@@ -1,10 +1,11 @@
 //! Tokens of the type `simple`: signed by one member, and verified by all.
 //!
 //! ```text
-//! base64url( kind u8 | issued, unix ms varint | since varint | revision varint | user | HMAC-SHA-256 of all before )
+//! base64url( kind u8 | issued, unix ms varint | since varint | password varint | revision varint | user | tag )
 //! ```
 //!
-//! The kind is 1, or 2 if no majority has confirmed the login.
+//! The kind is 1, or 2 if no majority has confirmed the login. The tag is the HMAC-SHA-256 of all
+//! before it.
 //!
 //! A token expires some time after its issue, or after its last use on a member. Each member keeps
 //! up to [`USES_MAX`] last uses in memory; other tokens expire after their issue.
@@ -12,7 +13,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use quorate_kv::Auth;
-use quorate_types::codec::{DecodeError, Reader, Write};
+use quorate_types::codec::{Reader, Write};
 use quorate_types::{Bytes, ClusterId, Lock};
 use ring::hmac;
 use std::collections::HashMap;
@@ -31,6 +32,8 @@ pub(super) struct TokenContent {
     /// When it was issued, by the clock of the issuer.
     pub(super) issued_ms: u64,
     pub(super) since: u64,
+    /// The id of the password of the login.
+    pub(super) password: u32,
     /// The revision of users and roles at that time.
     pub(super) revision: u64,
     pub(super) name: String,
@@ -65,6 +68,7 @@ impl SimpleTokens {
         bytes.put_u8(if content.is_confirmed { CONFIRMED } else { UNCONFIRMED });
         bytes.put_varint(content.issued_ms);
         bytes.put_varint(content.since);
+        bytes.put_varint(content.password.into());
         bytes.put_varint(content.revision);
         bytes.extend_from_slice(content.name.as_bytes());
         let tag = hmac::sign(&key(self.cluster, auth), &bytes);
@@ -112,13 +116,20 @@ fn parts(token: &str) -> Option<Parts> {
     let bytes = BASE64.decode(token).ok()?;
     let (body, tag) = bytes.split_last_chunk::<TAG_LEN_BYTES>()?;
     let mut reader = Reader::new(Bytes::copy_from_slice(body));
-    let mut numbers = || {
-        Ok::<_, DecodeError>((reader.u8()?, reader.varint()?, reader.varint()?, reader.varint()?))
-    };
-    let (kind, issued_ms, since, revision) = numbers().ok()?;
+    let kind = reader.u8().ok()?;
+    let issued_ms = reader.varint().ok()?;
+    let since = reader.varint().ok()?;
+    let password = reader.varint().ok()?.try_into().ok()?;
+    let revision = reader.varint().ok()?;
     let name = str::from_utf8(&reader.rest()).ok()?.to_owned();
-    let content =
-        TokenContent { issued_ms, since, revision, name, is_confirmed: kind == CONFIRMED };
+    let content = TokenContent {
+        issued_ms,
+        since,
+        password,
+        revision,
+        name,
+        is_confirmed: kind == CONFIRMED,
+    };
     matches!(kind, CONFIRMED | UNCONFIRMED).then(|| Parts {
         content,
         body: body.to_vec(),
@@ -162,6 +173,7 @@ mod tests {
         TokenContent {
             issued_ms: 1_000_000,
             since: 3,
+            password: u32::MAX,
             revision: 300,
             name: "ann".into(),
             is_confirmed: true,

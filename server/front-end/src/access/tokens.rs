@@ -5,6 +5,7 @@ use super::jwt::JwtTokens;
 use super::options::{AuthOptions, TokenKind};
 use super::simple::{SimpleTokens, TokenContent};
 use crate::call_error::CallError;
+use quorate_driver::PasswordUses;
 use quorate_kv::Auth;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -13,37 +14,47 @@ pub struct Tokens {
     simple: SimpleTokens,
     /// If it is set, only unconfirmed logins get simple tokens. Other programs would trust a JWT.
     jwt: Option<JwtTokens>,
+    uses: PasswordUses,
 }
 
 impl Tokens {
-    pub fn new(cluster: quorate_types::ClusterId, options: &AuthOptions) -> Self {
+    pub fn new(
+        cluster: quorate_types::ClusterId,
+        options: &AuthOptions,
+        uses: PasswordUses,
+    ) -> Self {
         let jwt = match &options.tokens {
             TokenKind::Simple => None,
             TokenKind::Jwt(keys) => Some(JwtTokens::new(keys.clone())),
         };
-        Tokens { simple: SimpleTokens::new(cluster, options.token_ttl), jwt }
+        Tokens { simple: SimpleTokens::new(cluster, options.token_ttl), jwt, uses }
     }
 
-    /// Issues a token for an existing user.
+    /// Issues a token for a login with a password.
     ///
     /// # Errors
     /// If this member has no key to sign with.
     pub(crate) fn issue(
         &self,
         auth: &Auth,
-        name: &str,
+        login: &Identity,
         now: SystemTime,
     ) -> Result<String, CallError> {
         match &self.jwt {
-            None => Ok(simple_token(&self.simple, auth, name, now, true)),
-            Some(jwt) => jwt.issue(name, auth.revision(), unix_ms(now) / 1000),
+            None => Ok(simple_token(&self.simple, auth, login, now, true)),
+            Some(jwt) => jwt.issue(&login.name, auth.revision(), unix_ms(now) / 1000),
         }
     }
 
     /// Issues a token for a login that no majority has confirmed. Only
     /// [`Tokens::unconfirmed_identity`] accepts it.
-    pub(crate) fn issue_unconfirmed(&self, auth: &Auth, name: &str, now: SystemTime) -> String {
-        simple_token(&self.simple, auth, name, now, false)
+    pub(crate) fn issue_unconfirmed(
+        &self,
+        auth: &Auth,
+        login: &Identity,
+        now: SystemTime,
+    ) -> String {
+        simple_token(&self.simple, auth, login, now, false)
     }
 
     /// The user of `token`. Nobody, if the token is forged, expired or unconfirmed, or its user has
@@ -57,6 +68,7 @@ impl Tokens {
             admitted_at,
             bound_to: Some(claims.revision),
             since: None,
+            password: None,
         })
     }
 
@@ -81,7 +93,9 @@ impl Tokens {
         let content = self.simple.check(token, auth, unix_ms(now))?;
         let admitted_at = auth.revision();
         let since = Some(content.since);
-        let identity = Identity { name: content.name, admitted_at, bound_to: None, since };
+        let password = Some(self.uses.begin(content.password));
+        let identity =
+            Identity { name: content.name, admitted_at, bound_to: None, since, password };
         (content.is_confirmed == is_confirmed && identity.is_current(auth)).then_some(identity)
     }
 
@@ -98,17 +112,19 @@ impl Tokens {
 fn simple_token(
     tokens: &SimpleTokens,
     auth: &Auth,
-    name: &str,
+    login: &Identity,
     now: SystemTime,
     is_confirmed: bool,
 ) -> String {
-    let since = auth.user(name).map_or(0, |user| user.since);
+    let since = login.since.expect("the user of a login exists");
+    let password = login.password_id().expect("only a password gives a token");
     let revision = auth.revision();
     let content = TokenContent {
         issued_ms: unix_ms(now),
         since,
+        password,
         revision,
-        name: name.to_owned(),
+        name: login.name.clone(),
         is_confirmed,
     };
     tokens.issue(auth, &content)

@@ -123,7 +123,7 @@ pub(super) async fn authenticate(
         call.timeout(),
     )
     .await?;
-    if principal.name().is_none() {
+    let Some(identity) = principal.identity() else {
         let user = principal.claimed_name();
         let error =
             if is_newest { error::auth_failed() } else { error::auth_failed_without_majority() };
@@ -131,11 +131,11 @@ pub(super) async fn authenticate(
             .caused_by(Cause::LoginFailed)
             .with_effect(Effect::None)
             .with_claimed_user(user.map(str::to_owned)));
-    }
+    };
 
     let token = match is_newest {
-        true => call.server.tokens.issue(auth, &request.name, SystemTime::now())?,
-        false => call.server.tokens.issue_unconfirmed(auth, &request.name, SystemTime::now()),
+        true => call.server.tokens.issue(auth, identity, SystemTime::now())?,
+        false => call.server.tokens.issue_unconfirmed(auth, identity, SystemTime::now()),
     };
     let is_tenant = auth.user(&request.name).is_some_and(quorate_kv::User::is_tenant);
     let revision = if is_tenant { Revision(0) } else { view.revision() };

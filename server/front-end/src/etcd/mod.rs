@@ -100,6 +100,8 @@ pub fn dispatch(
         Method::RoleRevokePermission => unary(server, method, request, roles::revoke_permission),
 
         Method::UserSetHomes => unary(server, method, request, users::set_homes),
+        Method::UserAddPassword => unary(server, method, request, users::add_password),
+        Method::UserRemoveOldPassword => unary(server, method, request, users::remove_old_password),
         Method::RoleGrantKeyspace => unary(server, method, request, roles::grant_keyspace),
         Method::RoleRevokeKeyspace => unary(server, method, request, roles::revoke_keyspace),
         Method::Downgrade => unary(server, method, request, downgrade::downgrade),

@@ -2,7 +2,7 @@
 
 use super::auth::{change, keyspace, rules};
 use crate::grpc::{CallError, Reply};
-use crate::passwords::is_hash;
+use crate::password_hash::is_bcrypt;
 use crate::requests::call::Rpc;
 use crate::requests::large_requests::{SizedReading, list_len_bytes};
 use base64::Engine;
@@ -72,6 +72,24 @@ pub(super) async fn change_password(
     Reply::new(&pb::AuthUserChangePasswordResponse { header: Some(call.header(done.revision)) })
 }
 
+pub(super) async fn add_password(
+    call: Rpc,
+    request: pb::AuthUserChangePasswordRequest,
+) -> Result<Reply, CallError> {
+    let password_hash = hash(&call, request.password, &request.hashed_password).await?;
+    let done =
+        change(&call, AuthCommand::UserAddPassword { name: request.name, password_hash }).await?;
+    Reply::new(&pb::AuthChangeResponse { header: Some(call.header(done.revision)) })
+}
+
+pub(super) async fn remove_old_password(
+    call: Rpc,
+    request: pb::AuthUserRemoveOldPasswordRequest,
+) -> Result<Reply, CallError> {
+    let done = change(&call, AuthCommand::UserRemoveOldPassword { name: request.name }).await?;
+    Reply::new(&pb::AuthChangeResponse { header: Some(call.header(done.revision)) })
+}
+
 pub(super) async fn grant_role(
     call: Rpc,
     request: pb::AuthUserGrantRoleRequest,
@@ -115,7 +133,7 @@ async fn hash(call: &Rpc, password: String, hashed: &str) -> Result<Bytes, CallE
     if !password.is_empty() || hashed.is_empty() {
         return call.server.passwords.hash(password, call.server.address, call.timeout()).await;
     }
-    let hash = BASE64.decode(hashed).ok().filter(|hash| is_hash(hash));
+    let hash = BASE64.decode(hashed).ok().filter(|hash| is_bcrypt(hash));
     hash.map(Bytes::from).ok_or_else(|| {
         CallError::invalid_argument(
             "etcdserver: the hashed password is not a bcrypt hash in base64",

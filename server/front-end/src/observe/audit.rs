@@ -126,6 +126,8 @@ fn of_auth(change: &AuthCommand) -> Vec<String> {
         AuthCommand::UserAdd { name, .. }
         | AuthCommand::UserDelete { name }
         | AuthCommand::UserSetAcl { name, .. }
+        | AuthCommand::UserAddPassword { name, .. }
+        | AuthCommand::UserRemoveOldPassword { name }
         | AuthCommand::UserChangePassword { name, .. } => vec![named("user", name)],
         AuthCommand::UserSetHomes { name, homes } => [named("user", name)]
             .into_iter()

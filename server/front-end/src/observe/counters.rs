@@ -109,6 +109,8 @@ methods! {
     RoleGrantPermission = "etcdserverpb.Auth" / "RoleGrantPermission",
     RoleRevokePermission = "etcdserverpb.Auth" / "RoleRevokePermission",
     UserSetHomes = "etcdserverpb.Auth" / "UserSetHomes",
+    UserAddPassword = "etcdserverpb.Auth" / "UserAddPassword",
+    UserRemoveOldPassword = "etcdserverpb.Auth" / "UserRemoveOldPassword",
     RoleGrantKeyspace = "etcdserverpb.Auth" / "RoleGrantKeyspace",
     RoleRevokeKeyspace = "etcdserverpb.Auth" / "RoleRevokeKeyspace",
     Lock = "v3lockpb.Lock" / "Lock",

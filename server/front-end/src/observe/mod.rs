@@ -5,6 +5,7 @@
 //! | `audit` | which accepted changes get a line, and what it says | `quorate audit` |
 //! | `counters` | gRPC calls by method and code | `/metrics` |
 //! | `slow_log` | slow requests with their cause | the log and the status |
+//! | `rotations` | the use of old and new passwords | the status |
 //! | `request_trace` | the steps of a traced call | a trace collector |
 //! | `leadership` | when the leader of a keyspace has changed | the error of a timeout |
 //! | `monitor_state`, `overviews` | the newest status and health | `quorate-management` |
@@ -15,4 +16,5 @@ pub(crate) mod leadership;
 pub mod monitor_state;
 pub mod overviews;
 pub(crate) mod request_trace;
+pub(crate) mod rotations;
 pub(crate) mod slow_log;

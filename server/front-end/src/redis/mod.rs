@@ -164,7 +164,7 @@ impl RedisStore {
     pub fn new(handle: &Handle, bcrypt_cost: u32) -> RedisStore {
         let rules = handle.default_keyspace();
         let databases = Mutex::default();
-        let passwords = Passwords::new(bcrypt_cost);
+        let passwords = Passwords::new(bcrypt_cost, handle.meters().passwords.clone());
         let waiting = Waiting::default();
         let handle = handle.clone();
         let inner = Inner {

@@ -4,7 +4,7 @@
 //! keys, too.
 
 use super::databases::Databases;
-use crate::access::Principal;
+use crate::access::{Principal, is_login_valid};
 use quorate_driver::Keyspace;
 use quorate_kv::{Auth, User};
 use quorate_redis_data::{Command, Denial, Rights};
@@ -31,7 +31,24 @@ pub(super) struct Access {
 
 /// Whether a login is still valid.
 pub(super) fn accepts(auth: &Auth, login: &Login) -> bool {
-    !auth.is_enabled() || auth.user(&login.user).is_some_and(|user| user.since == login.since)
+    !auth.is_enabled()
+        || auth
+            .user(&login.user)
+            .is_some_and(|user| is_login_valid(user, login.since, login.password))
+}
+
+/// Whether a keyspace is the home of a tenant.
+pub(super) fn is_of_tenant(auth: &Auth, keyspace: &str) -> bool {
+    auth.users().any(|(_, user)| user.is_tenant() && user.homes.contains(keyspace))
+}
+
+/// Whether the patterns of a user count in the keyspace at this position: in its home, or without
+/// one, in each keyspace with a database number that is no tenant's.
+pub(super) fn is_own(auth: &Auth, user: &User, databases: &Databases, index: usize) -> bool {
+    let keyspace = &databases.keyspaces[index];
+    let is_open =
+        || databases.declared[index].has_numbers() && !is_of_tenant(auth, keyspace.name());
+    user.has_home(databases.scope(keyspace)) || user.homes.is_empty() && is_open()
 }
 
 impl Access {
@@ -126,8 +143,8 @@ impl Access {
                 rights.user = self.principal.name().unwrap_or_default().to_owned().into();
                 rights.address = self.principal.address.to_string().into();
                 if !user.acl.is_empty() {
-                    Acl::of(&user.acl)
-                        .apply_to(&mut rights, scope.is_some_and(|scope| user.has_home(scope)));
+                    let has_patterns = keyspace.is_some() && is_own(&auth, user, databases, index);
+                    Acl::of(&user.acl).apply_to(&mut rights, has_patterns);
                 }
                 rights
             }

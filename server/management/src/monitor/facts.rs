@@ -86,6 +86,10 @@ pub(super) fn status(server: &Server) -> NodeStatus {
         repair_after_ms: handle.repair_after().map(ms),
         access_control: default.auth().is_enabled()
             || options.barrier.as_ref().is_some_and(|barrier| barrier.is_closed()),
+        password_rotations: quorate_front_end::rotations(
+            default.auth(),
+            &handle.meters().passwords,
+        ),
         redis_address: handle.redis_address(handle.node_id()).filter(|address| !address.is_empty()),
         pause: handle.pubsub().pause_left(false).map(|left| PauseStatus {
             left_ms: ms(left),

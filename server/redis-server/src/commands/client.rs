@@ -1,5 +1,5 @@
-//! `CLIENT`: lists connections, and closes or unblocks them. Only an administrator sees those of
-//! other users.
+//! `CLIENT`: lists connections, and closes or unblocks them. A client sees those of other users
+//! only if `ConnectionState::may_see` allows it.
 
 use super::{is, syntax_error};
 use crate::connected::Connected;

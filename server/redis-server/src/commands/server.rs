@@ -1,6 +1,7 @@
 //! Commands that concern the node.
 
 use crate::info::{Address, Info, NodeInfo, Synced};
+use crate::slow_log::Visible;
 use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -98,9 +99,13 @@ pub(crate) fn whoami(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
     Reply::Bulk(state.connected().seen().user.clone().into())
 }
 
-/// The user whose slow commands a client sees. `None`: those of all.
-fn visible_user(state: &ConnectionState) -> Option<Option<crate::store::Login>> {
-    (!state.is_administrator).then(|| state.connected().seen().login.clone())
+/// The slow commands that a client sees.
+fn visible(state: &ConnectionState) -> Visible {
+    if state.is_administrator {
+        return Visible::All;
+    }
+    let login = state.connected().seen().login.clone();
+    Visible::Some { login, has_others: state.sees_others }
 }
 
 pub(crate) fn slowlog_get(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
@@ -112,16 +117,14 @@ pub(crate) fn slowlog_get(state: &mut ConnectionState, arguments: &[Bytes]) -> R
         },
         _ => return super::syntax_error(),
     };
-    Reply::Array(state.port.config.slow_log.newest(visible_user(state).as_ref(), count))
+    Reply::Array(state.port.config.slow_log.newest(&visible(state), count))
 }
 
 pub(crate) fn slowlog_len(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
-    Reply::Integer(
-        state.port.config.slow_log.newest(visible_user(state).as_ref(), usize::MAX).len() as i64,
-    )
+    Reply::Integer(state.port.config.slow_log.newest(&visible(state), usize::MAX).len() as i64)
 }
 
 pub(crate) fn slowlog_reset(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
-    state.port.config.slow_log.reset(visible_user(state).as_ref());
+    state.port.config.slow_log.reset(&visible(state));
     Reply::OK
 }

@@ -137,6 +137,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let mut seen = self.state.connected().seen();
         seen.user = self.session.user().unwrap_or_default().to_owned();
         seen.login = self.session.login();
+        seen.is_tenant = self.session.is_tenant();
     }
 
     pub(super) async fn hello(&mut self, arguments: &[Bytes]) -> Reply {

@@ -447,11 +447,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
             self.now = Instant::now();
             let has_failed = reply.as_ref().is_some_and(Reply::is_error);
-            self.state.port.statistics.served(
-                table::position(command),
-                self.now - started_at,
-                has_failed,
-            );
+            let took = if command.is_blocking() { Duration::ZERO } else { self.now - started_at };
+            self.state.port.statistics.served(table::position(command), took, has_failed);
 
             self.busy_time += self.now - started_at;
             if self.busy_time >= TURN {
@@ -469,6 +466,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     ) -> Option<Reply> {
         self.state.is_administrator = self.session.may_administer();
         self.state.is_tenant = self.session.is_tenant();
+        self.state.sees_others =
+            command.has_admin_flag() && self.session.may_see_others(command.name);
         let is_refused = match command.run {
             Run::Step(Step::Sync) => !self.session.may_dump(self.state.database),
             Run::Step(Step::ConfigSet) if config::is_only_notifications(arguments) => {

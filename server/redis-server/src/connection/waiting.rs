@@ -9,7 +9,7 @@ use quorate_redis_data::{Command, Request, Response};
 use quorate_resp::{Reply, parse_integer};
 use std::io;
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// How often a paused client checks whether it may continue.
@@ -47,7 +47,6 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.wire
             .keep_beside(2 * command.len_bytes() + WAITING_KEY_BYTES * command.arguments().len());
 
-        let started_at = Instant::now();
         let connected = self.state.connected().clone();
         let response = {
             let mut response = pin!(self.session.execute(Request::Commands(vec![command.clone()])));
@@ -85,7 +84,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
         self.specs.clear();
         self.specs.push(command.spec());
-        self.count(&response, started_at.elapsed());
+        // The client has asked to wait, so this time says nothing about the server.
+        self.count(&response, Duration::ZERO);
         let was_unblocked_with_error = self.state.connected().end_waiting();
         // If the client was served at the same moment, it gets the element, because no other client
         // has it.

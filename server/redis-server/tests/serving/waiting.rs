@@ -51,3 +51,13 @@ fn a_client_that_left_before_the_push_takes_nothing() {
         other.check("DEL l\r\n", ":1\r\n");
     }
 }
+
+#[test]
+fn the_statistics_leave_out_the_time_of_blocking() {
+    let server = Server::open();
+    let mut client = server.connect();
+    client.check("BLPOP l 0.01\r\n", "*-1\r\n");
+    let line = "cmdstat_blpop:calls=1,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=0";
+    let text = format!("# Commandstats\r\n{line}\r\n");
+    client.check("INFO commandstats\r\n", &format!("${}\r\n{text}\r\n", text.len()));
+}

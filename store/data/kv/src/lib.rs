@@ -44,7 +44,7 @@ mod tables;
 mod view;
 pub mod watch;
 
-pub use auth::{Access, Auth, AuthCommand, By, Permission, ROOT, Role, Scope, User};
+pub use auth::{Access, Auth, AuthCommand, By, PASSWORDS_MAX, Permission, ROOT, Role, Scope, User};
 pub use maintenance::alarm_rule::ALARMS_MAX;
 pub use operations::auth_apply::{ImportedAuth, ImportedUser};
 pub use operations::envelope;

@@ -168,4 +168,14 @@ fn the_layout_of_users_and_roles_has_not_changed() {
         &[11, 1, b'r', 1, b'a', 1, b'b', 0],
     );
     auth(AuthCommand::UserSetHomes { name: u(), homes: [r()].into() }, &[12, 1, b'u', 1, 1, b'r']);
+    let password_hashes = vec![bytes("g"), bytes("h")];
+    auth(
+        AuthCommand::UserSetAcl { name: u(), password_hashes, acl: r(), revision: 7 },
+        &[13, 1, b'u', 2, 1, b'g', 1, b'h', 1, b'r', 7],
+    );
+    auth(
+        AuthCommand::UserAddPassword { name: u(), password_hash: bytes("h") },
+        &[14, 1, b'u', 1, b'h'],
+    );
+    auth(AuthCommand::UserRemoveOldPassword { name: u() }, &[15, 1, b'u']);
 }

@@ -57,13 +57,18 @@ pub fn role_message(name: &str, role: &Role) -> authpb::Role {
 }
 
 fn user_message(name: &str, user: &User) -> authpb::User {
+    // etcd reads only the newest password.
+    let mut newest_first = user.password_hashes.iter().rev().cloned();
+    let password = newest_first.next().unwrap_or_default();
+    let old_password = newest_first.next().unwrap_or_default();
     authpb::User {
         name: Bytes::copy_from_slice(name.as_bytes()),
-        password: user.password_hash.clone().unwrap_or_default(),
+        password,
+        old_password,
         roles: user.roles.iter().cloned().collect(),
         homes: user.homes.iter().cloned().collect(),
         acl: user.acl.clone(),
-        options: Some(authpb::UserAddOptions { no_password: user.password_hash.is_none() }),
+        options: Some(authpb::UserAddOptions { no_password: user.password_hashes.is_empty() }),
     }
 }
 
@@ -93,9 +98,11 @@ impl Backup {
         for (key, value) in self.values(layout::AUTH_USERS)? {
             let user = authpb::User::decode(value).map_err(|_| self.foreign("a user"))?;
             let no_password = user.options.is_some_and(|options| options.no_password);
+            let old_hash = Some(user.old_password).filter(|hash| !hash.is_empty());
+            let hash = (!no_password).then_some(user.password);
             auth.users.push(ImportedUser {
                 name: self.name(&key)?,
-                password_hash: (!no_password).then_some(user.password),
+                password_hashes: old_hash.into_iter().chain(hash).collect(),
                 roles: user.roles.into_iter().collect(),
                 homes: user.homes.into_iter().collect(),
                 acl: user.acl,

@@ -391,6 +391,7 @@ fn users_and_roles_come_back_without_what_tokens_are_signed_with() {
         |user: &str, role: &str| AuthCommand::UserGrantRole { user: name(user), role: name(role) };
     for change in [
         AuthCommand::UserAdd { name: name("root"), password_hash: Some("hash".into()) },
+        AuthCommand::UserAddPassword { name: name("root"), password_hash: "next".into() },
         grant("root", "root"),
         AuthCommand::UserAdd { name: name("cert"), password_hash: None },
         AuthCommand::RoleAdd { name: name("r") },
@@ -412,7 +413,7 @@ fn users_and_roles_come_back_without_what_tokens_are_signed_with() {
     let known = |view: &View| -> Vec<_> {
         let users = view.auth().users();
         users
-            .map(|(name, user)| (name.to_owned(), user.password_hash.clone(), user.roles.clone()))
+            .map(|(name, user)| (name.to_owned(), user.password_hashes.clone(), user.roles.clone()))
             .collect()
     };
     assert_eq!(known(&is), known(&was));

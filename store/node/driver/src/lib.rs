@@ -62,6 +62,7 @@ pub use observe::history::{Availability, KeyspaceSample, OutcomeCounts, Resoluti
 pub use observe::integrity::ScrubReport;
 pub use observe::meters::{Meters, PeerTraffic, Traffic};
 pub use observe::monitoring::StatusSource;
+pub use observe::password_uses::{PasswordUse, PasswordUses};
 pub use observe::recovery_report::{PreparedTransaction, RecoveryReport};
 pub use observe::responses::{ResponseOutcome, Responses};
 pub use observe::user_meters::{UserCounts, UserMeter};

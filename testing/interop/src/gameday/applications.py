@@ -430,6 +430,7 @@ class Client(threading.Thread):
 
     def run(self):
         connection = None
+        password = None
         for number in itertools.count():
             # The first step and those after an error come soon, so that a run notices changes.
             pause_s = self.application.pause_s if connection else 1
@@ -437,6 +438,11 @@ class Client(threading.Thread):
             self.is_due.clear()
             if self.is_over.is_set():
                 return
+
+            # An application that is deployed with a new password connects again.
+            deployed = self.application.cluster.passwords.get(self.application.user)
+            if deployed != password:
+                connection, password = None, deployed
 
             with self.turn:
                 connection = self.step(connection, number)
@@ -449,7 +455,6 @@ class Client(threading.Thread):
             self.application.step(connection, self.machine.name, number)
         except ERRORS as error:
             self.note(began_at, f"{type(error).__name__}: {error}")
-            # A new connection also uses a new password.
             return None
         # Otherwise, this thread would end, and its application would be checked no more.
         except Exception as error:

@@ -9,6 +9,7 @@ import time
 from dataclasses import dataclass
 from typing import Callable
 
+import quorate
 import redis
 from cluster import LIVE, MEMBERS, value_of
 from launcher import moment
@@ -282,12 +283,24 @@ def import_dump(cluster):
     cluster.operate(f"quorate keyspace delete {name} --keep 0s --yes")
 
 
-@procedure(warnings=".", once=True)
+@procedure(once=True)
 def rotate_password(cluster):
-    """Changes a password. The application gets the new one half a minute later."""
-    cluster.operate("quorate user passwd settings:the-next-password")
-    time.sleep(30)
+    """Adds a password, gives it to the application, and removes the old one once no node sees it in use."""
+
+    def is_old_one_unused():
+        try:
+            statuses = [cluster.get("/v1/status", machine) for machine in cluster.serving()]
+        except (quorate.QuorateError, OSError):
+            return False
+        rotations = [rotation for status in statuses for rotation in status["password_rotations"]]
+        return all(rotation["old_idle_ms"] is None or rotation["old_idle_ms"] > 10_000 for rotation in rotations)
+
+    cluster.operate("quorate user passwd settings:the-next-password --add")
+    # A deployment takes a while. Meanwhile, a slow node learns of the password.
+    time.sleep(15)
     cluster.passwords["settings"] = "the-next-password"
+    until("no client uses the old password", is_old_one_unused)
+    cluster.operate("quorate user passwd settings --remove-old")
 
 
 @procedure()

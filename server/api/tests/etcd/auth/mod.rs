@@ -1,5 +1,6 @@
 //! Users and roles, as clients see them.
 
+mod acl;
 mod calls;
 mod members;
 mod outcomes;

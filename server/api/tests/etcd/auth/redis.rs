@@ -321,7 +321,10 @@ async fn rules_of_acl_restrict_commands_scripts_and_logins() {
         Reply::OK
     );
     for refused in [
-        "SETUSER app >other",
+        "SETUSER app >second >third",
+        "SETUSER app <other",
+        "SETUSER app #abc",
+        "SETUSER app nopass",
         "SETUSER root -get",
         "SETUSER ann resetkeys",
         "SETUSER app +del ~a?",

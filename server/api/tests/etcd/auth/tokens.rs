@@ -124,3 +124,58 @@ async fn a_certificate_names_a_user_where_one_is_demanded() {
     plain.close().await;
     node.close().await;
 }
+
+#[tokio::test]
+async fn a_token_and_its_stream_last_as_long_as_their_own_password() {
+    let guarded = Guarded::start().await;
+    let mut kv = guarded.kv().await;
+    let mut auth = guarded.auth().await;
+    let old_idle_ms = || {
+        let node = guarded.node.handle();
+        let users = node.default_keyspace().local_view();
+        quorate_front_end::rotations(users.auth(), &node.meters().passwords)[0].old_idle_ms
+    };
+
+    let mut watch = pb::watch_client::WatchClient::new(guarded.front.channel().await);
+    let requests = futures_util::stream::pending::<pb::WatchRequest>();
+    let mut stream = watch.watch(by(&guarded.ann, requests)).await.unwrap().into_inner();
+    let add = pb::AuthUserChangePasswordRequest {
+        name: "ann".into(),
+        password: "next".into(),
+        ..Default::default()
+    };
+    auth.user_add_password(by(&guarded.root, add)).await.unwrap();
+    let log_in = pb::AuthenticateRequest { name: "ann".into(), password: "next".into() };
+    let next = auth.authenticate(log_in).await.unwrap().into_inner().token;
+    for token in [&guarded.ann, &next] {
+        kv.put(by(token, put("a", "1"))).await.unwrap();
+    }
+    assert_eq!(old_idle_ms(), Some(0), "the stream is open");
+
+    let remove = pb::AuthUserRemoveOldPasswordRequest { name: "ann".into() };
+    auth.user_remove_old_password(by(&guarded.root, remove)).await.unwrap();
+    check(kv.put(by(&guarded.ann, put("a", "2"))).await, Code::Unauthenticated, INVALID);
+    assert!(stream.message().await.is_err());
+    kv.put(by(&next, put("a", "2"))).await.unwrap();
+    guarded.close().await;
+}
+
+#[tokio::test]
+async fn a_change_of_users_fails_no_write_that_it_does_not_concern() {
+    let guarded = Guarded::start().await;
+    let kv = guarded.kv().await;
+    let mut auth = guarded.auth().await;
+    for number in 0..20 {
+        let change =
+            auth.role_add(by(&guarded.root, pb::AuthRoleAddRequest { name: number.to_string() }));
+        // A put with `prev_kv` is proposed with a budget.
+        let writes = [false, true].map(|prev_kv| {
+            let mut kv = kv.clone();
+            let request = by(&guarded.ann, pb::PutRequest { prev_kv, ..put("a", "1") });
+            async move { kv.put(request).await }
+        });
+        let writes = futures_util::future::try_join_all(writes);
+        tokio::try_join!(change, writes).unwrap();
+    }
+    guarded.close().await;
+}

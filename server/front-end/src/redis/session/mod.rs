@@ -8,7 +8,7 @@ mod users;
 use super::Inner;
 use super::databases::Databases;
 use super::own_shards::own_shards;
-use super::rights::Access;
+use super::rights::{Access, is_own};
 use super::seen::SeenKeyspaces;
 use super::summary::{Label, RequestSummary};
 use crate::access;
@@ -30,7 +30,7 @@ use quorate_node::declaration::{Data, Level};
 use quorate_redis_data::pubsub::{Message, Notifications, Topic};
 use quorate_redis_data::{Command, Request, Response, Rights, Watched};
 use quorate_redis_server::{
-    Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, Session,
+    Acl, Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, Session,
 };
 use quorate_resp::Reply;
 use quorate_tls::ClientAddress;
@@ -480,7 +480,11 @@ impl Session for RedisSession {
 
     fn login(&self) -> Option<Login> {
         let identity = self.access.principal.identity()?;
-        Some(Login { user: identity.name.clone(), since: identity.since? })
+        Some(Login {
+            user: identity.name.clone(),
+            since: identity.since?,
+            password: identity.password_id(),
+        })
     }
 
     fn permit(&self, command: &Command) -> Result<(), CommandFailure> {
@@ -501,12 +505,23 @@ impl Session for RedisSession {
         !self.access.is_enabled() || self.access.is(User::is_root)
     }
 
+    fn may_see_others(&self, command: &str) -> bool {
+        let auth = self.access.auth();
+        let user = self.access.principal.user(&auth);
+        user.is_some_and(|user| user.homes.is_empty() && Acl::of(&user.acl).grants(command))
+    }
+
     fn has_own_notifications(&self, database: u16) -> bool {
         let Some(keyspace) = self.databases.get(database) else { return false };
         if self.may_administer() {
             return keyspace.declaration().notifications().is_some();
         }
-        self.access.homes().contains(keyspace.name())
+        let auth = self.access.auth();
+        let index = self.databases.index(database);
+        self.access
+            .principal
+            .user(&auth)
+            .is_some_and(|user| is_own(&auth, user, &self.databases, index))
             && self.has_rights(keyspace.id(), |rights| rights.can_write_all())
     }
 

@@ -8,6 +8,7 @@ use crate::access::Principal;
 use crate::failure::{Cause, Failure};
 use crate::observe::slow_log::{self, Ended};
 use crate::outcome::{self, Outcome};
+use crate::redis::rights::is_of_tenant;
 use crate::redis::summary::Label;
 use quorate_driver::Keyspace;
 use quorate_node::RefusalCause;
@@ -201,8 +202,15 @@ impl RedisSession {
         let summary = &self.summary;
         let Some((main, label)) = summary.main.zip(summary.labels.first()) else { return };
         if self.store.slow_log.is_slow(summary.executed) {
+            // `root` and users with a permission can work with the keys of a tenant, too.
+            let auth = self.access.auth();
+            let is_of_tenant = summary
+                .labels
+                .chunk_by(|a, b| a.database == b.database)
+                .any(|labels| is_of_tenant(&auth, self.keyspace(labels[0].database).name()));
             self.store.slow_log.add(
                 self.client,
+                is_of_tenant,
                 &summary.arguments,
                 summary.argument_count,
                 summary.others,

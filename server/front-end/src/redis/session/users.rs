@@ -1,9 +1,10 @@
 //! `ACL SETUSER`, `GETUSER`, `DELUSER`, `LIST` and `USERS`, on the users of the cluster.
 
 use super::{ANYBODY, PASSWORD_TIMEOUT, RedisSession};
+use crate::password_hash;
 use crate::passwords::Claim;
 use quorate_driver::{Freshness, RequestOptions};
-use quorate_kv::{Auth, AuthCommand, Command, Envelope, KeySpan, Refusal, User};
+use quorate_kv::{Auth, AuthCommand, Command, Envelope, KeySpan, PASSWORDS_MAX, Refusal, User};
 use quorate_redis_server::{Acl, CommandFailure};
 use quorate_resp::Reply;
 use quorate_types::Bytes;
@@ -22,6 +23,27 @@ fn refused(rule: &str, why: &str) -> Reply {
     let is_secret = rule.starts_with(['>', '<', '#', '!']);
     let shown: String = rule.chars().take(if is_secret { 1 } else { 128 }).collect();
     Reply::error(format!("ERR Error in ACL SETUSER modifier '{shown}': {why}"))
+}
+
+/// A password in a rule: `>text` and `<text` have it, `#hash` and `!hash` only its SHA-256 hash.
+struct Secret<'a> {
+    text: Option<&'a str>,
+    sha256: String,
+}
+
+impl<'a> Secret<'a> {
+    fn parse(rule: &'a str) -> Result<Secret<'a>, Reply> {
+        match rule.split_at(1) {
+            (">", "") => Err(refused(rule, "the password is empty")),
+            (">" | "<", text) => {
+                Ok(Secret { text: Some(text), sha256: password_hash::sha256(text) })
+            }
+            (_, hash) if password_hash::is_sha256(hash) => {
+                Ok(Secret { text: None, sha256: hash.to_owned() })
+            }
+            _ => Err(refused(rule, "a password hash has 64 lowercase hexadecimal digits")),
+        }
+    }
 }
 
 /// The keys of a role as a pattern. A range that is no prefix has none, and is shown with its end.
@@ -96,7 +118,7 @@ impl RedisSession {
         let like_keys =
             acl.keys.iter().filter_map(|rule| Some(format!("&{}", rule.split_once('~')?.1)));
         acl.channels.get_or_insert(like_keys.collect());
-        acl
+        acl.with_rule_for_all()
     }
 
     fn line(&self, auth: &Auth, database: u16, name: &str) -> Reply {
@@ -111,11 +133,11 @@ impl RedisSession {
         let flags = [if acl.is_off { "off" } else { "on" }]
             .into_iter()
             .chain(user.is_none().then_some("nopass"));
-        let hidden = user.and_then(|user| user.password_hash.as_ref()).map(|_| bulk("(bcrypt)"));
+        let hidden = user.iter().flat_map(|user| &user.password_hashes).map(|_| bulk("(bcrypt)"));
         let fields = [
             ("flags", Reply::Set(flags.map(bulk).collect())),
-            ("passwords", Reply::Array(hidden.into_iter().collect())),
-            ("commands", bulk(acl.command_rules())),
+            ("passwords", Reply::Array(hidden.collect())),
+            ("commands", bulk(acl.commands.join(" "))),
             ("keys", bulk(acl.keys.join(" "))),
             ("channels", bulk(acl.channels.unwrap_or_default().join(" "))),
             ("selectors", Reply::Array(Vec::new())),
@@ -195,79 +217,103 @@ impl RedisSession {
         }
 
         let mut acl = user.map_or_else(Acl::nothing, |user| Acl::of(&user.acl));
-        let old_hash = user.and_then(|user| user.password_hash.clone());
-        let mut password_hash = old_hash.clone();
+        let old_hashes = user.map_or(&[][..], |user| &user.password_hashes);
+        let mut hashes = old_hashes.to_vec();
+        let mut wants_no_password = false;
         for rule in rules {
-            let lower = rule.to_ascii_lowercase();
-            match (&lower[..], rule.split_at_checked(1).unwrap_or_default()) {
-                ("reset" | "resetkeys", _) if user.is_some_and(|user| !user.roles.is_empty()) => {
+            match &rule.to_ascii_lowercase()[..] {
+                "reset" | "resetkeys" if user.is_some_and(|user| !user.roles.is_empty()) => {
                     return Err(refused(
                         rule,
                         "the user would keep the keys of its roles: revoke them with `quorate user`",
                     ));
                 }
-                ("reset", _) => (acl, password_hash) = (Acl::nothing(), None),
-                ("resetpass", _) => password_hash = None,
-                ("nopass", _) | (_, ("#" | "!", _)) | (">", _) => {
-                    return Err(refused(
-                        rule,
-                        "a user logs in with a >password, or with a certificate",
-                    ));
-                }
-                (_, (">", password)) if password_hash.is_none() => {
-                    password_hash = Some(self.hash(name, password, old_hash.clone()).await?);
-                }
-                (_, (sign @ (">" | "<"), password)) => {
-                    if !self.is_password(name, password, password_hash.clone()).await? {
-                        return Err(refused(
-                            rule,
-                            "a user has one password, and this is another one: begin with resetpass",
-                        ));
+                word @ ("reset" | "resetpass" | "nopass") => {
+                    hashes.clear();
+                    wants_no_password = word == "nopass";
+                    if word == "reset" {
+                        acl = Acl::nothing();
                     }
-                    password_hash.take_if(|_| sign == "<");
+                }
+                _ if rule.starts_with(['>', '#']) => {
+                    self.add_password(name, rule, &mut hashes, old_hashes).await?;
+                    wants_no_password = false;
+                }
+                _ if rule.starts_with(['<', '!']) => {
+                    let found = self.find_hash(name, &Secret::parse(rule)?, &hashes).await?;
+                    let hash = found
+                        .ok_or_else(|| refused(rule, "the user does not have this password"))?;
+                    hashes.retain(|other| *other != hash);
                 }
                 _ => acl.apply(rule).map_err(|why| refused(rule, why))?,
             }
         }
 
+        // A user that is off cannot log in anyway. Redis often lists its default user like that.
+        if wants_no_password && !acl.is_off {
+            return Err(refused("nopass", "a user logs in with a password, or with a certificate"));
+        }
         Ok(AuthCommand::UserSetAcl {
             name: name.to_owned(),
-            password_hash,
+            password_hashes: hashes,
             acl: acl.to_string(),
             revision: auth.revision(),
         })
     }
 
-    /// The same password keeps its hash, so that its clients stay logged in.
-    async fn hash(
-        &mut self,
-        name: &str,
-        password: &str,
-        old_hash: Option<Bytes>,
-    ) -> Result<Bytes, Reply> {
-        if let Some(old_hash) = old_hash
-            && self.is_password(name, password, Some(old_hash.clone())).await?
-        {
-            return Ok(old_hash);
-        }
-        let hash = self
-            .store
-            .passwords
-            .hash(password.to_owned(), self.access.principal.address, PASSWORD_TIMEOUT)
-            .await;
-        hash.map_err(|status| refused(">", status.message()))
-    }
-
-    async fn is_password(
+    /// Adds the password of a rule to `hashes`, unless they have it.
+    async fn add_password(
         &mut self,
         user: &str,
-        password: &str,
-        hash: Option<Bytes>,
-    ) -> Result<bool, Reply> {
-        let claim =
-            Claim { user, address: self.access.principal.address, attempts: &AtomicU64::new(0) };
-        let matches =
-            self.store.passwords.matches(claim, password.to_owned(), hash, PASSWORD_TIMEOUT).await;
-        matches.map_err(|status| refused(">", status.message()))
+        rule: &str,
+        hashes: &mut Vec<Bytes>,
+        old_hashes: &[Bytes],
+    ) -> Result<(), Reply> {
+        let secret = Secret::parse(rule)?;
+        if self.find_hash(user, &secret, hashes).await?.is_some() {
+            return Ok(());
+        }
+        if hashes.len() >= PASSWORDS_MAX {
+            return Err(refused(rule, "a user can have two passwords: remove one first"));
+        }
+
+        // After `resetpass`, the same password keeps its hash, so that its clients stay logged in.
+        if let Some(hash) = self.find_hash(user, &secret, old_hashes).await? {
+            hashes.push(hash);
+            return Ok(());
+        }
+        let address = self.access.principal.address;
+        let hash = self.store.passwords.hash(secret.sha256, address, PASSWORD_TIMEOUT).await;
+        hashes.push(password_hash::wrap(&hash.map_err(|status| refused(rule, status.message()))?));
+        Ok(())
+    }
+
+    /// The one of `hashes` that stands for a password.
+    async fn find_hash(
+        &mut self,
+        user: &str,
+        secret: &Secret<'_>,
+        hashes: &[Bytes],
+    ) -> Result<Option<Bytes>, Reply> {
+        let address = self.access.principal.address;
+        for hash in hashes {
+            let (text, compared) = match (password_hash::inner(hash), secret.text) {
+                (Some(inner), _) => (&secret.sha256[..], inner),
+                (None, Some(text)) => (text, hash.clone()),
+                // Only the password itself can be compared with a hash from `quorate user`.
+                (None, None) => continue,
+            };
+            let claim = Claim { user, address, attempts: &AtomicU64::new(0) };
+            let compared = [compared];
+            let found = self
+                .store
+                .passwords
+                .find(claim, text.to_owned(), &compared, PASSWORD_TIMEOUT)
+                .await;
+            if found.map_err(|status| refused(">", status.message()))?.is_some() {
+                return Ok(Some(hash.clone()));
+            }
+        }
+        Ok(None)
     }
 }

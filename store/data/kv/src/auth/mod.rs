@@ -2,4 +2,6 @@
 
 mod model;
 
-pub use model::{Access, Auth, AuthCommand, By, Permission, ROOT, Role, Scope, User};
+pub use model::{
+    Access, Auth, AuthCommand, By, PASSWORDS_MAX, Permission, ROOT, Role, Scope, User,
+};

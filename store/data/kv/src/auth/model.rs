@@ -8,6 +8,8 @@ use std::fmt;
 
 /// The name of the required user, and of the role with all permissions.
 pub const ROOT: &str = "root";
+/// During a rotation, a user has an old password and a new one.
+pub const PASSWORDS_MAX: usize = 2;
 
 /// The kind of access that a permission allows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,10 +73,11 @@ pub struct Role {
 /// A user, who can log in.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
-    /// The hash of the password. `None`: the user logs in only with a client certificate.
-    pub password_hash: Option<Bytes>,
-    /// The access revision at which the user was created, or got this password or these homes.
-    /// Tokens that were signed for an earlier revision are invalid.
+    /// The hashes of up to [`PASSWORDS_MAX`] passwords, the oldest first. Without any, the user
+    /// logs in only with a client certificate. A login ends when its password is removed.
+    pub password_hashes: Vec<Bytes>,
+    /// The access revision at which all earlier logins ended: the user was created or disabled, or
+    /// its homes or all its passwords were replaced.
     pub since: u64,
     pub roles: BTreeSet<String>,
     /// The names of the keyspaces that the user gets without selecting one. Empty: the shared ones.
@@ -203,17 +206,26 @@ pub enum AuthCommand {
     Disable,
     UserAdd {
         name: String,
-        /// The hash of the password ([`User::password_hash`]).
+        /// The hash of the password ([`User::password_hashes`]).
         password_hash: Option<Bytes>,
     },
     UserDelete {
         name: String,
     },
-    /// Changes the password of a user. A user without a password still has none.
+    /// Replaces all passwords of a user by one. A user without a password still has none.
     UserChangePassword {
         name: String,
-        /// The hash of the new password ([`User::password_hash`]).
+        /// The hash of the new password ([`User::password_hashes`]).
         password_hash: Bytes,
+    },
+    /// Adds a second password to a user who has one. All logins stay valid.
+    UserAddPassword {
+        name: String,
+        password_hash: Bytes,
+    },
+    /// Removes the older one of the two passwords of a user.
+    UserRemoveOldPassword {
+        name: String,
     },
     UserGrantRole {
         user: String,
@@ -247,10 +259,10 @@ pub enum AuthCommand {
         name: String,
         homes: BTreeSet<String>,
     },
-    /// Replaces the password and the [rules](User::acl) of a user, and creates it if necessary.
+    /// Replaces the passwords and the [rules](User::acl) of a user, and creates it if necessary.
     UserSetAcl {
         name: String,
-        password_hash: Option<Bytes>,
+        password_hashes: Vec<Bytes>,
         acl: String,
         /// The revision of the access rules that these are derived from. With another one, the
         /// command is rejected.
@@ -267,6 +279,8 @@ impl fmt::Debug for AuthCommand {
             AuthCommand::UserAdd { name, .. } => ("UserAdd", name.as_str()),
             AuthCommand::UserDelete { name } => ("UserDelete", name.as_str()),
             AuthCommand::UserChangePassword { name, .. } => ("UserChangePassword", name.as_str()),
+            AuthCommand::UserAddPassword { name, .. } => ("UserAddPassword", name.as_str()),
+            AuthCommand::UserRemoveOldPassword { name } => ("UserRemoveOldPassword", name.as_str()),
             AuthCommand::UserGrantRole { user, .. } => ("UserGrantRole", user.as_str()),
             AuthCommand::UserRevokeRole { user, .. } => ("UserRevokeRole", user.as_str()),
             AuthCommand::UserSetHomes { name, .. } => ("UserSetHomes", name.as_str()),

@@ -3,7 +3,9 @@
 //! Each change first does all checks that can reject it. The messages and the order of the checks
 //! match etcd.
 
-use crate::auth::{Access, Auth, AuthCommand, By, Permission, ROOT, Role, Scope, User};
+use crate::auth::{
+    Access, Auth, AuthCommand, By, PASSWORDS_MAX, Permission, ROOT, Role, Scope, User,
+};
 use crate::operations::envelope::Envelope;
 use crate::requests::request::{KeyRange, Outcome, Refusal};
 use crate::rights::needs;
@@ -31,7 +33,7 @@ pub struct ImportedAuth {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ImportedUser {
     pub name: String,
-    pub password_hash: Option<Bytes>,
+    pub password_hashes: Vec<Bytes>,
     pub roles: BTreeSet<String>,
     pub homes: BTreeSet<String>,
     pub acl: String,
@@ -79,6 +81,10 @@ impl AuthChange<'_> {
             AuthCommand::UserChangePassword { name, password_hash } => {
                 self.user_change_password(name, password_hash)?;
             }
+            AuthCommand::UserAddPassword { name, password_hash } => {
+                self.user_add_password(name, password_hash)?;
+            }
+            AuthCommand::UserRemoveOldPassword { name } => self.user_remove_old_password(name)?,
             AuthCommand::UserGrantRole { user, role } => self.user_grant_role(user, role)?,
             AuthCommand::UserRevokeRole { user, role } => self.user_revoke_role(user, role)?,
             AuthCommand::RoleAdd { name } => self.role_add(name)?,
@@ -92,8 +98,8 @@ impl AuthChange<'_> {
             AuthCommand::UserSetAcl { revision, .. } if *revision != self.auth.revision => {
                 return Err(Refusal::AuthRevisionOld);
             }
-            AuthCommand::UserSetAcl { name, password_hash, acl, .. } => {
-                self.user_set_acl(name, password_hash.as_ref(), acl)?;
+            AuthCommand::UserSetAcl { name, password_hashes, acl, .. } => {
+                self.user_set_acl(name, password_hashes, acl)?;
             }
             AuthCommand::UserSetHomes { name, homes } => self.user_set_homes(name, homes)?,
         }
@@ -128,7 +134,7 @@ impl AuthChange<'_> {
         }
         let since = self.move_auth_revision();
         let user = User {
-            password_hash: password_hash.cloned(),
+            password_hashes: password_hash.into_iter().cloned().collect(),
             since,
             roles: BTreeSet::new(),
             homes: BTreeSet::new(),
@@ -150,9 +156,34 @@ impl AuthChange<'_> {
 
     fn user_change_password(&mut self, name: &str, password_hash: &Bytes) -> Result<(), Refusal> {
         let user = self.auth.user(name).ok_or(Refusal::UserNotFound)?.clone();
-        let password_hash = user.password_hash.as_ref().map(|_| password_hash.clone());
+        let has_password = !user.password_hashes.is_empty();
+        let password_hashes = has_password.then(|| password_hash.clone()).into_iter().collect();
         let since = self.move_auth_revision();
-        self.set_user(name, Some(User { password_hash, since, ..user }));
+        self.set_user(name, Some(User { password_hashes, since, ..user }));
+        Ok(())
+    }
+
+    fn user_add_password(&mut self, name: &str, password_hash: &Bytes) -> Result<(), Refusal> {
+        let mut user = self.auth.user(name).ok_or(Refusal::UserNotFound)?.clone();
+        match user.password_hashes.len() {
+            0 => return Err(Refusal::NoPassword),
+            PASSWORDS_MAX.. => return Err(Refusal::TooManyPasswords),
+            _ => user.password_hashes.push(password_hash.clone()),
+        }
+        self.move_auth_revision();
+        self.set_user(name, Some(user));
+        Ok(())
+    }
+
+    fn user_remove_old_password(&mut self, name: &str) -> Result<(), Refusal> {
+        let mut user = self.auth.user(name).ok_or(Refusal::UserNotFound)?.clone();
+        // So a repeated command never removes the new password, too.
+        if user.password_hashes.len() < PASSWORDS_MAX {
+            return Err(Refusal::NoOldPassword);
+        }
+        user.password_hashes.remove(0);
+        self.move_auth_revision();
+        self.set_user(name, Some(user));
         Ok(())
     }
 
@@ -168,17 +199,21 @@ impl AuthChange<'_> {
     fn user_set_acl(
         &mut self,
         name: &str,
-        password_hash: Option<&Bytes>,
+        password_hashes: &[Bytes],
         acl: &str,
     ) -> Result<(), Refusal> {
-        if self.auth.user(name).is_none() {
-            self.user_add(name, password_hash)?;
+        if password_hashes.len() > PASSWORDS_MAX {
+            return Err(Refusal::TooManyPasswords);
         }
+        if self.auth.user(name).is_none() {
+            self.user_add(name, None)?;
+        }
+
         let was = self.auth.users[name].clone();
         let mut user =
-            User { password_hash: password_hash.cloned(), acl: acl.to_owned(), ..was.clone() };
+            User { password_hashes: password_hashes.to_vec(), acl: acl.to_owned(), ..was };
         let revision = self.move_auth_revision();
-        if user.password_hash != was.password_hash || user.is_disabled() {
+        if user.is_disabled() {
             user.since = revision;
         }
         self.set_user(name, Some(user));
@@ -295,11 +330,11 @@ impl AuthChange<'_> {
             permissions.dedup_by(|a, b| a.id() == b.id());
             self.set_role(&name, Some(Role { permissions }));
         }
-        for ImportedUser { name, password_hash, roles, homes, acl } in users {
+        for ImportedUser { name, password_hashes, roles, homes, acl } in users {
             if name.is_empty() || self.auth.user(&name).is_some() {
                 return None;
             }
-            let user = User { password_hash, since: revision, roles, homes, acl };
+            let user = User { password_hashes, since: revision, roles, homes, acl };
             self.set_user(&name, Some(user));
         }
         Some(())

@@ -109,9 +109,11 @@ layout! {
         10 = RoleGrantPermission { role, permission },
         11 = RoleRevokePermission { role, range, keyspace },
         12 = UserSetHomes { name, homes },
-        13 = UserSetAcl { name, password_hash, acl, revision },
+        13 = UserSetAcl { name, password_hashes, acl, revision },
+        14 = UserAddPassword { name, password_hash },
+        15 = UserRemoveOldPassword { name },
     }
-    struct User { since, password_hash, roles, homes, acl }
+    struct User { since, password_hashes, roles, homes, acl }
     struct Role { permissions }
     struct Permission { access, range, keyspace }
     enum Access: "access" {

@@ -324,6 +324,12 @@ pub enum Refusal {
     AuthRevisionOld,
     UserExists,
     UserNotFound,
+    /// The user logs in only with a certificate, so it has no password to rotate.
+    NoPassword,
+    /// The user would have more than [`PASSWORDS_MAX`](crate::PASSWORDS_MAX) passwords.
+    TooManyPasswords,
+    /// The user does not have two passwords.
+    NoOldPassword,
     RoleExists,
     RoleNotFound,
     RoleNotGranted,

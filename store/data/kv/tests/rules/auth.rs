@@ -147,10 +147,9 @@ fn changes_increase_the_revision() {
     let auth = view.auth();
     assert_eq!(auth.revision(), at + 5);
     let user = auth.user("u").unwrap();
-    assert_eq!((user.password_hash.as_deref(), user.since), (Some(&b"new"[..]), at + 1));
-    assert_eq!(
-        auth.user("cert").unwrap().password_hash,
-        None,
+    assert_eq!((&user.password_hashes[..], user.since), (&[bytes("new")][..], at + 1));
+    assert!(
+        auth.user("cert").unwrap().password_hashes.is_empty(),
         "a user without a password still has none"
     );
     let permissions: Vec<_> =
@@ -303,4 +302,29 @@ fn debug_output_contains_no_hashes_and_secrets() {
     let shown =
         format!("{:?} {:?} {:?}", user_add("u"), enable(), guarded().commit().unwrap().view.auth());
     assert!(!shown.contains("hash") && !shown.contains("secret"), "{shown}");
+}
+
+#[test]
+fn a_rotation_keeps_one_or_two_passwords_and_all_logins() {
+    let mut kv = guarded();
+    let add =
+        |user, hash| AuthCommand::UserAddPassword { name: name(user), password_hash: bytes(hash) };
+    let remove = || AuthCommand::UserRemoveOldPassword { name: name("u") };
+    let since = kv.commit().unwrap().view.auth().user("u").unwrap().since;
+    change(&mut kv, AuthCommand::UserAdd { name: name("cert"), password_hash: None }).unwrap();
+
+    for (command, refusal, hashes) in [
+        (remove(), Some(Refusal::NoOldPassword), &["hash"][..]),
+        (add("cert", "new"), Some(Refusal::NoPassword), &["hash"]),
+        (add("u", "new"), None, &["hash", "new"]),
+        (add("u", "third"), Some(Refusal::TooManyPasswords), &["hash", "new"]),
+        (remove(), None, &["new"]),
+        (remove(), Some(Refusal::NoOldPassword), &["new"]),
+    ] {
+        assert_eq!(change(&mut kv, command).err(), refusal);
+        let view = kv.commit().unwrap().view;
+        let user = view.auth().user("u").unwrap();
+        assert_eq!(user.password_hashes, hashes);
+        assert_eq!(user.since, since);
+    }
 }

@@ -1,6 +1,7 @@
 //! Measured durations on this node, for operators.
 
 use crate::observe::client_meters::ClientMeters;
+use crate::observe::password_uses::PasswordUses;
 use crate::observe::peer_clock::PeerClock;
 use crate::observe::publish_order::PublishOrder;
 use crate::observe::responses::Responses;
@@ -36,6 +37,7 @@ pub struct Meters {
     pub memory_bytes: AtomicU64,
     pub clients: ClientMeters,
     pub users: UserMeters,
+    pub passwords: PasswordUses,
     pub traffic: Arc<Traffic>,
     round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
 }
@@ -96,6 +98,7 @@ impl Meters {
             memory_bytes: AtomicU64::new(0),
             clients: ClientMeters::default(),
             users: UserMeters::default(),
+            passwords: PasswordUses::default(),
             traffic: Arc::default(),
             round_trips: Mutex::default(),
         }

@@ -2,7 +2,7 @@
 //!
 //! | part | subject | written by |
 //! |---|---|---|
-//! | `audit`, `responses`, `client_meters`, `usage` | requests of clients | their connections |
+//! | `audit`, `responses`, `client_meters`, `usage`, `password_uses` | requests of clients | their connections |
 //! | `meters`, `wait_times` | durations and traffic | each thread that waits or sends |
 //! | `load_meter` | the load of a shard, for splits | the thread that runs its state machine |
 //! | `round_trips`, `traced` | heartbeats and traced requests | the executor that owns them |
@@ -34,6 +34,7 @@ pub(crate) mod integrity;
 pub(crate) mod load_meter;
 pub(crate) mod meters;
 pub(crate) mod monitoring;
+pub(crate) mod password_uses;
 pub(crate) mod peer_clock;
 pub(crate) mod peer_monitor;
 pub(crate) mod publish_order;

@@ -32,7 +32,7 @@ fn auth(granted: &[(Access, &str, &str)]) -> Auth {
     let user = |roles: &[&str]| User {
         acl: String::new(),
         homes: std::collections::BTreeSet::new(),
-        password_hash: None,
+        password_hashes: Vec::new(),
         since: 1,
         roles: roles.iter().map(|role| (*role).to_owned()).collect(),
     };
