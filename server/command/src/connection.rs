@@ -1,13 +1,17 @@
 //! Options of all commands that connect to a cluster.
 
+use std::io::ErrorKind;
 use std::net::TcpStream;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use quorate_client::{Client, Config, User};
+use quorate_tls::TlsOptions;
 
 use crate::args::duration;
+use crate::client_file::{CLIENT_FILE, ClientFile};
 use crate::client_tls::ClientTlsArgs;
 use crate::failure::Failure;
 
@@ -24,8 +28,8 @@ const USUAL_ENDPOINTS: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0
 #[command(next_help_heading = "Connection")]
 pub struct ConnectionArgs {
     /// Addresses of one or more servers, comma-separated; the others are used if one fails
-    /// [default: those of `quorate up` in this directory, else 127.0.0.1:2379, or 2380 or 2381 if
-    /// nothing listens there]
+    /// [default: those of `quorate up` in this directory, else those of /etc/quorate/client.env
+    /// with its login, else 127.0.0.1:2379, or 2380 or 2381 if nothing listens there]
     #[arg(
         long,
         global = true,
@@ -60,6 +64,9 @@ pub struct ConnectionArgs {
     pub password: Option<String>,
     #[command(flatten)]
     pub tls: ClientTlsArgs,
+    /// Access it with [`ConnectionArgs::client_file`].
+    #[arg(skip)]
+    file: OnceLock<Option<ClientFile>>,
 }
 
 // A command that connects, in a group where others do not. A doc comment would replace its
@@ -115,10 +122,64 @@ impl std::ops::Deref for InKeyspace {
     }
 }
 
+impl std::ops::DerefMut for InKeyspace {
+    fn deref_mut(&mut self) -> &mut ConnectionArgs {
+        &mut self.0
+    }
+}
+
 impl ConnectionArgs {
+    /// The settings of this machine, unless the command is meant for another cluster.
+    fn client_file(&self) -> Option<&ClientFile> {
+        // With other TLS options, any server could pass for the cluster, and get the password.
+        let has_own_tls = self.tls.options().is_some();
+        let is_for_local_cluster =
+            self.endpoints.is_empty() && !local_endpoints(Path::new(DATA_DIR)).is_empty();
+        if has_own_tls || is_for_local_cluster {
+            return None;
+        }
+
+        let file = self.file.get_or_init(|| self.read_client_file()).as_ref()?;
+        self.endpoints.iter().all(|endpoint| file.lists(endpoint)).then_some(file)
+    }
+
+    fn read_client_file(&self) -> Option<ClientFile> {
+        match std::fs::read_to_string(CLIENT_FILE) {
+            Ok(text) => ClientFile::parse(&text),
+            Err(error) if error.kind() == ErrorKind::NotFound || !self.endpoints.is_empty() => None,
+            Err(error) => {
+                eprintln!(
+                    "warning: cannot read {CLIENT_FILE}: {error}; run this command as root, or use --endpoints"
+                );
+                None
+            }
+        }
+    }
+
+    /// Keeps the command from using `client.env`. A command must call this if it sends its login to
+    /// other addresses than the endpoints, or if it acts for other programs.
+    pub fn ignore_client_file(&mut self) {
+        self.file = OnceLock::from(None);
+    }
+
+    /// Whether a flag, a variable or `client.env` names the cluster.
+    #[must_use]
+    pub fn has_endpoints(&self) -> bool {
+        !self.endpoints.is_empty() || self.client_file().is_some()
+    }
+
+    /// The TLS options for the cluster, or nothing if none was set.
+    #[must_use]
+    pub fn tls_options(&self) -> Option<TlsOptions> {
+        self.tls.options().or_else(|| self.client_file()?.tls.clone())
+    }
+
     pub fn endpoints(&self) -> Vec<String> {
         if !self.endpoints.is_empty() {
             return self.endpoints.clone();
+        }
+        if let Some(file) = self.client_file() {
+            return file.endpoints.clone();
         }
         let local = local_endpoints(Path::new(DATA_DIR));
         if !local.is_empty() {
@@ -156,16 +217,21 @@ impl ConnectionArgs {
         config.timeout = self.timeout.unwrap_or(TIMEOUT);
         // The cluster keeps a write session until it is closed, so a command turns this on itself.
         config.exactly_once = false;
-        config.tls = self.tls.options();
+        config.tls = self.tls_options();
         config.keyspace.clone_from(&self.keyspace);
         config.user = self.user()?;
         change(&mut config);
         Ok(Client::connect(config)?)
     }
 
-    /// The user, if one was given.
+    /// The user that was given, or else that of `client.env`.
     pub fn user(&self) -> Result<Option<User>, Failure> {
-        self.user.as_deref().map(|user| login(user, self.password.as_deref())).transpose()
+        let given = self.user.as_deref().map(|user| login(user, self.password.as_deref()));
+        let of_file = || {
+            let file = self.client_file()?;
+            Some(login(file.user.as_deref()?, file.password.as_deref()))
+        };
+        given.or_else(of_file).transpose()
     }
 }
 
@@ -208,7 +274,47 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, 
 
 #[cfg(test)]
 mod tests {
-    use super::login;
+    use super::{ClientFile, ConnectionArgs, login};
+    use clap::{Args, Command, FromArgMatches};
+
+    /// The connection of a command with these flags, on the machine of a node.
+    fn on_a_node(flags: &str) -> ConnectionArgs {
+        let command = ConnectionArgs::augment_args(Command::new("test").no_binary_name(true));
+        let command = command.mut_args(|flag| flag.env(None));
+        let matches = command.get_matches_from(flags.split_whitespace());
+
+        let text = "# A comment\nQUORATE_ENDPOINTS=https://a:1,https://b:1\n\
+                    QUORATE_CACERT=/ca.pem\nQUORATE_USER=root:secret\n";
+        let file = ClientFile::parse(text).into();
+        ConnectionArgs { file, ..ConnectionArgs::from_arg_matches(&matches).unwrap() }
+    }
+
+    #[test]
+    fn the_password_of_a_machine_goes_only_to_its_own_cluster() {
+        for (flags, expect) in [
+            ("", Some("root")),
+            ("--endpoints https://b:1", Some("root")),
+            ("--endpoints b:1", Some("root")),
+            ("--user ann:secret", Some("ann")),
+            ("--endpoints http://b:1", None),
+            ("--endpoints https://b:2", None),
+            ("--endpoints https://a:1,https://c:1", None),
+            ("--insecure-skip-tls-verify", None),
+            ("--cacert other.pem", None),
+        ] {
+            let connection = on_a_node(flags);
+            let user = connection.user().unwrap().map(|user| user.name);
+            assert_eq!(user.as_deref(), expect, "{flags}");
+
+            let authority = connection.tls_options().and_then(|tls| tls.trusted_ca);
+            assert_eq!(authority == Some("/ca.pem".into()), expect.is_some(), "{flags}");
+        }
+
+        let mut connection = on_a_node("");
+        assert_eq!(connection.endpoints(), ["https://a:1", "https://b:1"]);
+        connection.ignore_client_file();
+        assert!(connection.user().unwrap().is_none() && !connection.has_endpoints());
+    }
 
     #[test]
     fn a_password_comes_with_the_name_or_beside_it() {

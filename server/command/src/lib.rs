@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod args;
+mod client_file;
 pub mod client_tls;
 pub mod confirmation;
 pub mod connection;

@@ -120,8 +120,10 @@ struct Blocks {
 }
 
 impl Args {
-    pub fn run(self) -> Result<(), Failure> {
+    pub fn run(mut self) -> Result<(), Failure> {
         self.logs.start("info")?;
+        // Its callers would get the rights of root.
+        self.connection.ignore_client_file();
         serving::run(self.go())
     }
 

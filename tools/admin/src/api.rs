@@ -79,7 +79,7 @@ impl Api {
 
     /// The same for other endpoints.
     pub(crate) fn at(connection: &ConnectionArgs, endpoints: Vec<String>) -> Result<Api, Failure> {
-        let tls = connection.tls.options();
+        let tls = connection.tls_options();
         let basic = |User { name, password }| {
             format!("Basic {}", STANDARD.encode(format!("{name}:{password}")))
         };

@@ -36,8 +36,8 @@ impl Checkup {
         let machine = Machine::read(self.config.as_deref(), self.backups.as_deref());
         machine.check(&mut report);
         let is_elsewhere =
-            self.config.is_none() && !local_endpoints(Path::new(DATA_DIR)).is_empty();
-        if connection.endpoints.is_empty() && !is_elsewhere {
+            connection.has_endpoints() || !local_endpoints(Path::new(DATA_DIR)).is_empty();
+        if connection.endpoints.is_empty() && (self.config.is_some() || !is_elsewhere) {
             connection.endpoints.extend(machine.endpoint());
         }
         let survey = block_on(async {

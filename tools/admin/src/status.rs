@@ -85,7 +85,7 @@ impl Args {
         if !survey.is_known() {
             let advice = if survey.endpoints.iter().any(|endpoint| endpoint.starting.is_some()) {
                 "Its log has details."
-            } else if self.connection.endpoints.is_empty() {
+            } else if !self.connection.has_endpoints() {
                 "Start a cluster with `quorate up`, or name its nodes with --endpoints."
             } else {
                 "Check --endpoints, and the flags for TLS."

@@ -74,6 +74,15 @@ def production():
     works(hosts(1, 2, 3))
 
 
+def on_a_node():
+    """A fresh shell there finds the cluster, and gives the password to no other address."""
+    three_machines()
+    for command in ["status", "kv get key", "redis set a 1", "redis get a --endpoints https://10.0.0.2:2379"]:
+        until(lambda: sh(f"ssh root@10.0.0.1 'quorate {command}'"), 30)
+    for command in ["kv get key --cacert /etc/quorate/ca.pem --endpoints 10.0.0.2:2379", "redis get a --to 10.0.0.2:6379"]:
+        assert sh(f"ssh root@10.0.0.1 'quorate {command}' > /dev/null || echo refused") == "refused\n"
+
+
 def a_single_node():
     sh(f"scp {ROOT}/packaging/quorate.toml root@10.0.0.1:/etc/quorate/; ssh root@10.0.0.1 'systemctl start --no-block quorate'")
     until(lambda: sh("quorate kv put key kept"), 30)
@@ -174,7 +183,7 @@ sh(f"""ip link set lo up; ip route add local 10.0.0.0/16 dev lo
     cp -a /etc/. etc 2> /dev/null || true; mkdir -p etc/quorate etc/systemd/system; mount --bind etc /etc
     mount -t tmpfs none /var; mkdir -p /var/lib/quorate /var/backups""")
 os.environ.update(PATH=f"{TOP}/bin:{os.environ['PATH']}", BASH_ENV=f"{HERE}/machines.sh", UNIT=f"{ROOT}/packaging/debian/quorate.service", no_proxy="*")
-CASES = [production, a_single_node, growing_and_shrinking, another_machine, a_new_disk, founded_once, a_new_address, new_addresses, staging, certificates_and_secrets]
+CASES = [production, on_a_node, a_single_node, growing_and_shrinking, another_machine, a_new_disk, founded_once, a_new_address, new_addresses, staging, certificates_and_secrets]
 for case in [case for case in CASES if only in case.__name__]:
     (TOP / case.__name__ / "machines").mkdir(parents=True)
     os.chdir(TOP / case.__name__)

@@ -64,10 +64,14 @@ pub struct Command {
 
 impl Command {
     pub fn run(mut self) -> Result<(), Failure> {
+        if !self.to.is_empty() {
+            self.connection.ignore_client_file();
+        }
+
         let is_etcd =
             self.sources[0].parse::<Source>().is_ok_and(|source| matches!(source.kind, Kind::Etcd));
         // The usual address may be another server than the cluster that the user has named.
-        if self.to.is_empty() && !is_etcd && !self.connection.endpoints.is_empty() {
+        if self.to.is_empty() && !is_etcd && self.connection.has_endpoints() {
             self.to = block_on(crate::survey::redis_addresses(&self.connection))?;
         }
         if let [url] = &self.sources[..]

@@ -176,7 +176,7 @@ impl RedisPort<'_> {
         }
         let Some(id) = id else { return Ok(None) };
 
-        let is_named = !self.connection.endpoints.is_empty() || endpoints.is_empty();
+        let is_named = self.connection.has_endpoints() || endpoints.is_empty();
         let api =
             if is_named { Api::new(self.connection) } else { Api::at(self.connection, endpoints) }?;
         let listed = match api.list().await {

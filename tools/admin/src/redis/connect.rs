@@ -58,7 +58,7 @@ pub(crate) async fn connect_to(
     };
 
     // The ports of a node share their TLS settings, and the password must not travel unencrypted.
-    let tls = connection.tls.options().or_else(|| connection.is_https().then(Default::default));
+    let tls = connection.tls_options().or_else(|| connection.is_https().then(Default::default));
     let mut link = RedisLink::open(address, tls.as_ref()).await.map_err(unreachable)?;
 
     if let Some(user) = connection.user()? {

@@ -62,7 +62,11 @@ pub struct Args {
 }
 
 impl Args {
-    pub fn run(self) -> Result<(), Failure> {
+    pub fn run(mut self) -> Result<(), Failure> {
+        if !self.to.is_empty() {
+            self.connection.ignore_client_file();
+        }
+
         block_on(async {
             let mut session = self.open().await?;
             if self.words.is_empty() {
