@@ -22,7 +22,7 @@ use quorate_front_end::tls::{Handshakes, PeerIdentity};
 use quorate_front_end::unread_input::{ClientBody, FRAME_LEN_MAX_BYTES};
 use quorate_http::json_error;
 use quorate_redis_server::{Charge, Threads};
-use quorate_tls::{ClientListener, Incomplete, NewConnection};
+use quorate_tls::{ClientListener, ClientStream, Incomplete, NewConnection};
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -167,6 +167,12 @@ async fn connection(
 
     // With one type for both kinds of streams, the HTTP server is compiled once.
     let (stream, peer) = match handshakes {
+        // Like a certificate, the permissions of the socket need no confirmation by a majority.
+        None if server.options.port == Port::Snapshots
+            && matches!(socket, ClientStream::Unix(_)) =>
+        {
+            (Either::Left(socket), PeerIdentity(Some(quorate_kv::ROOT.to_owned())))
+        }
         None => (Either::Left(socket), PeerIdentity(None)),
         Some(handshakes) => {
             permit.holder.charge_tls();
@@ -313,8 +319,12 @@ fn is_grpc(request: &Request<ClientBody>) -> bool {
 
 fn handle(server: Arc<Server>, request: Request<ClientBody>) -> PendingResponse {
     let is_grpc = is_grpc(&request);
+    let is_for_snapshots = server.options.port == Port::Snapshots;
     match Method::of(request.uri().path()) {
-        _ if is_grpc && !server.options.port.takes_calls() => {
+        method if is_grpc && is_for_snapshots && method != Some(Method::Snapshot) => {
+            refused_grpc("this socket serves only snapshots: use a client port".to_owned())
+        }
+        _ if is_grpc && !is_for_snapshots && !server.options.port.takes_calls() => {
             refused_grpc("this port serves only HTTP; gRPC is on another port".to_owned())
         }
         Some(method) if is_grpc => {

@@ -162,6 +162,16 @@ impl ConnectionArgs {
         self.file = OnceLock::from(None);
     }
 
+    /// Connects only to the Unix socket at `path`, without a login and without TLS.
+    pub fn use_socket(&mut self, path: &Path) {
+        *self = ConnectionArgs {
+            endpoints: vec![format!("unix://{}", path.display())],
+            timeout: self.timeout,
+            keyspace: self.keyspace.take(),
+            ..ConnectionArgs::default()
+        };
+    }
+
     /// Whether a flag, a variable or `client.env` names the cluster.
     #[must_use]
     pub fn has_endpoints(&self) -> bool {

@@ -43,10 +43,13 @@ pub enum Port {
     Http,
     /// Only pages for monitoring: `/metrics` and health checks, but no stored data.
     Metrics,
+    /// The socket in the data directory: only snapshots, and the status that says what they lack.
+    /// Its clients count as `root`, because they can read the node's files anyway (ADR 89).
+    Snapshots,
 }
 
 impl Port {
-    /// Whether this port serves gRPC calls.
+    /// Whether this port serves all gRPC calls.
     #[must_use]
     pub fn takes_calls(self) -> bool {
         matches!(self, Port::Clients | Port::Grpc)
@@ -58,6 +61,7 @@ impl Port {
             Port::Clients | Port::Http => true,
             Port::Grpc => false,
             Port::Metrics => quorate_http::is_for_monitoring(path),
+            Port::Snapshots => matches!(path, "/v1/status" | "/v1/statuses" | "/v1/health"),
         }
     }
 }

@@ -2,10 +2,12 @@
 
 use quorate_api::{Port, PortProtocol, ServerOptions, StartingPort};
 use quorate_command::failure::Failure;
+use quorate_driver::SNAPSHOT_SOCKET;
 use quorate_tls::{Acceptor, ClientListener, ClientSockets, UnixSocket, unix_path};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 
 const DEFAULT_ADDRESS: &str = "127.0.0.1:2379";
 /// Only the user of the node can connect.
@@ -229,6 +231,28 @@ impl Ports {
             (listener, ServerOptions { tls, port: endpoint.port, ..options.clone() })
         })
     }
+}
+
+/// Opens the socket for `quorate snapshot save --data-dir`. The node must have locked `data`.
+///
+/// `None` if that fails, which is logged: some file systems have no sockets, and a node works
+/// without this one.
+pub(crate) fn snapshot_front(
+    data: &Path,
+    options: &ServerOptions,
+) -> Option<(ClientListener, ServerOptions)> {
+    let path = data.join(SNAPSHOT_SOCKET);
+    // `--unix-socket-mode` does not apply, because this socket needs no login.
+    let listener = UnixSocket::bind(&path, DEFAULT_SOCKET_MODE)
+        .and_then(|socket| ClientListener::new(ClientSockets { tcp: None, unix: Some(socket) }))
+        .inspect_err(|error| {
+            tracing::info!(?path, %error, "`quorate snapshot save --data-dir` is not available");
+        })
+        .ok()?;
+
+    let options =
+        ServerOptions { port: Port::Snapshots, tls: None, host_whitelist: None, ..options.clone() };
+    Some((listener, options))
 }
 
 /// Where other machines reach a port. If the node listens on all interfaces, it is on the host of

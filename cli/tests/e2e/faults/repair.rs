@@ -1,9 +1,10 @@
 //! Shards of nodes that are gone for good.
 
 use crate::harness::cluster::{Cluster, launcher, secured};
-use crate::harness::process::{run, survey, wait_until};
+use crate::harness::process::{run, survey, wait_until, without_login};
 use crate::keyspaces::expect;
 use quorate_health::{NodeState, ShardHealth};
+use std::os::unix::fs::PermissionsExt;
 
 /// Runs a command without input, and checks how it ends.
 fn check(cluster: &Cluster, line: &str, code: i32, expect: &str) {
@@ -230,6 +231,51 @@ fn partial_backup(cluster: &Cluster, at: usize, keyspace: &str, expect: &str) ->
 
 fn count(file: &[u8], value: &str) -> usize {
     file.windows(value.len()).filter(|bytes| *bytes == value.as_bytes()).count()
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_owner_of_a_data_directory_saves_it_without_a_majority() {
+    let mut cluster = Cluster::start(&launcher().flags(&["--unix-socket-mode", "666"]));
+    cluster[2].run("kv put a etcd-survivor");
+    expect(&cluster, 2, 0, "SET a redis-survivor", "OK");
+    wait_until("the last node has both keys", || {
+        let mut statuses = survey(cluster.endpoint(2))
+            .endpoints
+            .into_iter()
+            .filter_map(|endpoint| endpoint.status);
+        statuses.all(|status| status.keyspaces.iter().all(|keyspace| keyspace.keys == 1))
+    });
+
+    // The socket is only for its owner, and only for snapshots.
+    let socket = cluster[2].data.join("snapshot.sock");
+    assert_eq!(socket.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    for (line, expect) in [("kv put a b", "only snapshots"), ("keyspace list", "another port")] {
+        let mut command = without_login();
+        command.args(line.split(' ')).arg(format!("--endpoints=unix://{}", socket.display()));
+        let output = command.output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains(expect), "{output:?}");
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let data = cluster[2].data.clone();
+    let save = |name: &str| {
+        let mut command = without_login();
+        command.args(["snapshot", "save", "--all", name, "--data-dir"]).arg(&data);
+        command.current_dir(dir.path()).output().unwrap()
+    };
+    let output = save("whole");
+    assert!(output.status.success(), "{output:?}");
+
+    (0..2).for_each(|node| cluster[node].kill());
+    let output = save("last");
+    for (file, value) in [("default.db", "etcd-survivor"), ("redis.rdb", "redis-survivor")] {
+        let saved = std::fs::read(dir.path().join("last.partial").join(file));
+        assert!(saved.is_ok_and(|saved| count(&saved, value) > 0), "{file}: {output:?}");
+    }
+
+    // A client port still refuses, and names this way.
+    check(&cluster, &format!("snapshot save {}/refused", dir.path().display()), 3, "--data-dir");
 }
 
 #[test]

@@ -24,9 +24,13 @@ const IDENTITY_FILE: &str = "identity";
 const LOCK_FILE: &str = "lock";
 /// Files that a node writes only after its identity.
 const LATER_FILES: [&str; 3] = ["gaps", LOG_DIR, TABLES_DIR];
+/// The Unix socket through which the owner of a data directory can save the data of its node.
+pub const SNAPSHOT_SOCKET: &str = "snapshot.sock";
 /// Files that may exist without an identity: a first start may have been interrupted, a new file
-/// system has its own directory, and generated certificates are written first.
-const FILES_OF_A_NEW_DIR: [&str; 4] = [LOCK_FILE, "identity.new", "lost+found", "fixtures"];
+/// system has its own directory, generated certificates are written first, and a socket has no
+/// data.
+const FILES_OF_A_NEW_DIR: [&str; 5] =
+    [LOCK_FILE, "identity.new", "lost+found", "fixtures", SNAPSHOT_SOCKET];
 const LOG_DIR: &str = "log";
 const TABLES_DIR: &str = "tables";
 

@@ -27,7 +27,7 @@ mod tables;
 pub mod wal;
 
 pub use bootstrap_record::BootstrapRecord;
-pub use data_dir::{DataDir, DataDirError, Identity, check_data_dir};
+pub use data_dir::{DataDir, DataDirError, Identity, SNAPSHOT_SOCKET, check_data_dir};
 pub use disk::{Disk, DiskError, DiskFile, DiskLock, FaultyDisk, RealDisk};
 pub use free_space::FreeSpace;
 pub use gaps::{Gap, Gaps};

@@ -80,7 +80,7 @@ pub use quorate_recovery::{
 pub use quorate_router::{
     BackupFailure, BackupStep, ReplyBudget, RoutedResponse, SeenUpdates, ShardPositions,
 };
-pub use quorate_storage::check_data_dir;
+pub use quorate_storage::{SNAPSHOT_SOCKET, check_data_dir};
 pub use quorate_table::TableError;
 pub use quorate_types::RequestFailure;
 pub use replication::peers::is_exposed;

@@ -10,6 +10,7 @@ use quorate_command::confirmation::Confirmation;
 use quorate_command::connection::{InKeyspace, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json, progress_line};
+use quorate_driver::SNAPSHOT_SOCKET;
 use quorate_health::text::bytes;
 use quorate_health::{Health, KeyspaceHealth, NodeStatus, ShardHealth};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, DEFAULT_WRITE_QUORUM, Data, Keyspace};
@@ -20,6 +21,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek, Write};
 use std::num::NonZeroUsize;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::{Builder, NamedTempFile};
@@ -32,6 +34,7 @@ use tonic::Code;
   quorate snapshot save --endpoints 10.0.0.2:2379 /backup/$(date +%F).db
   quorate snapshot save redis.rdb --keyspace redis
   quorate snapshot save --all /backup/$(date +%F)
+  quorate snapshot save --all saved --data-dir /var/lib/quorate
 
 A snapshot contains one keyspace. With --all, the command creates a directory with a snapshot of each keyspace and their declarations. The file has etcd's snapshot format, so etcd's tools can check and restore it. This command can also save a snapshot from etcd. The snapshot contains keys, revisions that are not compacted, leases, users and roles, but no members. For a keyspace with Redis data, the file is a Redis dump file (RDB). An incomplete file or directory never gets the name FILE. If some shards are unavailable, the command saves the others to FILE.partial, with the replicas that this node has of them. It names what may be missing, and exits with 1.")]
 pub(crate) struct Args {
@@ -43,6 +46,10 @@ pub(crate) struct Args {
     /// Then delete the oldest snapshots in the same parent directory, until this many are left
     #[arg(long = "keep-last", value_name = "N", requires = "all")]
     keep: Option<NonZeroUsize>,
+    /// Save from the node that runs on this machine with this data directory, instead of
+    /// --endpoints. This needs neither a login nor a majority, but root or the user of the node
+    #[arg(long = "data-dir", value_name = "DIR")]
+    data: Option<PathBuf>,
     /// Save Redis data in the format of Valkey 9. Valkey needs this only if fields of hashes expire
     #[arg(long)]
     for_valkey: bool,
@@ -85,7 +92,11 @@ impl Gaps {
 }
 
 impl Args {
-    pub(super) fn run(&self) -> Result<(), Failure> {
+    pub(super) fn run(mut self) -> Result<(), Failure> {
+        if let Some(data) = &self.data {
+            self.connection.use_socket(&socket_in(data)?);
+        }
+
         self.confirmation.ask_to_replace(&self.file)?;
         let expired = self.confirm_expired()?;
 
@@ -179,12 +190,13 @@ impl Args {
     async fn explain(&self, failure: Failure) -> Failure {
         let lacks_majority =
             async || self.stale_shards().await.iter().any(|(name, _)| name == DEFAULT_KEYSPACE);
-        if self.connection.user.is_none() || !lacks_majority().await {
+        let has_password = self.connection.user().is_ok_and(|user| user.is_some());
+        if !has_password || !lacks_majority().await {
             return failure;
         }
         Failure::Unreachable(format!(
-            "{failure}. Without a majority, no node can confirm a password. Instead of --user, use --cert and --key \
-             with a client certificate whose common name is root"
+            "{failure}. Without a majority, no node can confirm a password. Run this command as root on the machine \
+             of a remaining node, with its data directory in --data-dir"
         ))
     }
 
@@ -434,6 +446,18 @@ impl Args {
         file.sync_all().map_err(failed)?;
         Ok(len_bytes)
     }
+}
+
+/// The socket of the node that runs with the data directory `data`.
+fn socket_in(data: &Path) -> Result<PathBuf, Failure> {
+    let socket = data.join(SNAPSHOT_SOCKET);
+    let Err(error) = UnixStream::connect(&socket) else { return Ok(socket) };
+
+    let advice = match error.kind() {
+        io::ErrorKind::PermissionDenied => "run this command as root",
+        _ => "check --data-dir, and start the node: it needs no majority for that",
+    };
+    Err(Failure::Unreachable(format!("cannot connect to {}: {error}; {advice}", socket.display())))
 }
 
 /// Whether a node sends this shard without an error, although it may lack writes that an earlier
