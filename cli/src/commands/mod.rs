@@ -105,21 +105,21 @@ impl Cli {
             arguments.insert(1, "etcd".into());
         }
 
+        Cli::from_arguments(arguments.clone())
+            .unwrap_or_else(|error| Cli::exit_with(error, &arguments))
+    }
+
+    /// Parses the name of the program and its arguments.
+    fn from_arguments(mut arguments: Vec<OsString>) -> Result<Self, clap::Error> {
         let program = Cli::command();
         if arguments.get(1).is_some_and(|name| name == "redis") {
-            let rest = arguments.split_off(2);
-            match redis::flags_first(program.find_subcommand("redis").expect("a command"), rest) {
-                Ok(sorted) => arguments.extend(sorted),
-                Err(advice) => {
-                    clap::Error::raw(clap::error::ErrorKind::UnknownArgument, advice).exit()
-                }
-            }
+            let definition = program.find_subcommand("redis").expect("a command");
+            let sorted = redis::flags_first(definition, arguments.split_off(2));
+            let refuse = |advice| clap::Error::raw(clap::error::ErrorKind::UnknownArgument, advice);
+            arguments.extend(sorted.map_err(refuse)?);
         }
 
-        let matches = guidance::add(program).try_get_matches_from(&arguments);
-        matches
-            .and_then(|matches| Cli::from_arg_matches(&matches))
-            .unwrap_or_else(|error| Cli::exit_with(error, &arguments))
+        Cli::from_arg_matches(&guidance::add(program).try_get_matches_from(&arguments)?)
     }
 
     /// Prints a usage error with advice, or the help, and exits.

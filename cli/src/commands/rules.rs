@@ -172,3 +172,20 @@ fn each_command_has_an_example_and_all_examples_parse() {
     }
     assert!(wrong.is_empty(), "{wrong:?}");
 }
+
+#[test]
+fn all_fixes_of_findings_parse() {
+    let fixes = include_str!("../../../server/health/src/tests/fixes.txt");
+    let commands = fixes.lines().flat_map(|line| line.split(" && "));
+    let commands = commands.map(|command| command.trim_start_matches("sudo -u quorate "));
+    let commands: Vec<&str> = commands.filter(|command| command.starts_with("quorate ")).collect();
+    assert!(commands.len() > 30, "{commands:?}");
+
+    for command in commands {
+        let words = quorate_resp::split_inline(command.as_bytes()).unwrap();
+        let words = words.iter().map(|word| str::from_utf8(word).unwrap().into()).collect();
+        if let Err(error) = Cli::from_arguments(words) {
+            panic!("{command}: {error}");
+        }
+    }
+}

@@ -12,6 +12,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
+mod advice;
 mod applications;
 mod caches;
 mod check;

@@ -106,3 +106,16 @@ fn a_subscriber_prints_each_message() {
     cluster.run("redis publish news hello");
     subscriber.wait_for("hello");
 }
+
+#[test]
+fn the_largest_keys_are_found_among_several_pages() {
+    let cluster = Cluster::start(&secured());
+    let pairs: String = (0..1200).map(|key| format!(" {key} small")).collect();
+    cluster.run(&format!("redis mset{pairs}"));
+    cluster.run("redis setrange largest 90000 x");
+    cluster.run("redis setrange second 50000 x");
+
+    let keys: Vec<(String, u64)> =
+        serde_json::from_str(&cluster.run("redis --bigkeys --json")).unwrap();
+    assert_eq!((keys.len(), &*keys[0].0, &*keys[1].0), (20, "largest", "second"));
+}

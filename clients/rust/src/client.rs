@@ -257,6 +257,21 @@ impl Client {
         unary!(self, Rpc::read("status"), MaintenanceClient.status(pb::StatusRequest {}))
     }
 
+    /// The active alarms of the keyspace.
+    pub fn alarm_list(&self) -> CallFuture<'_, pb::AlarmResponse> {
+        unary!(self, Rpc::read("alarm list"), MaintenanceClient.alarm(pb::AlarmRequest::default()))
+    }
+
+    /// Ends an alarm. The response lists it if it was active.
+    pub fn alarm_disarm(&self, alarm: &pb::AlarmMember) -> CallFuture<'_, pb::AlarmResponse> {
+        let request = pb::AlarmRequest {
+            action: pb::alarm_request::AlarmAction::Deactivate.into(),
+            member_id: alarm.member_id,
+            alarm: alarm.alarm,
+        };
+        unary!(self, Rpc::write_once("alarm disarm"), MaintenanceClient.alarm(request))
+    }
+
     /// Lets the cluster delete the responses that it keeps for [`Config::exactly_once`]. Call it
     /// before a program ends. It does nothing while a write is in progress. A later write opens a
     /// new session.

@@ -1,5 +1,6 @@
 //! One thing that is wrong, or worth knowing.
 
+use crate::advice;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
@@ -211,8 +212,10 @@ impl Finding {
         Finding { impact: text.into(), ..self }
     }
 
-    /// Adds a line to the fix.
+    /// Adds a line to the fix. Only `quorate` may talk to the cluster: see [`advice`].
     pub(crate) fn fix(mut self, command: impl Display, comment: impl Display) -> Finding {
+        // A node must not stop for the sake of its advice, so only test builds check it.
+        debug_assert!(advice::is_allowed(&command.to_string()), "use `quorate` instead: {command}");
         let separator = if self.fix.is_empty() { "" } else { "\n" };
         self.fix += &format!("{separator}{command}    # {comment}");
         self

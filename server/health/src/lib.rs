@@ -15,6 +15,7 @@
 
 #![forbid(unsafe_code)]
 
+mod advice;
 mod assess;
 mod cluster;
 mod events;

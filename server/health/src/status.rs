@@ -596,6 +596,8 @@ pub struct KeyLoad {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DiskStatus {
+    /// The absolute path of its data directory. `None` if the node has no disk.
+    pub data_dir: Option<String>,
     /// `None` if the node has no disk.
     pub free_bytes: Option<u64>,
     /// With less free space, this node pauses, or its shards refuse writes that add data.

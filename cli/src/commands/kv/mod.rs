@@ -1,5 +1,6 @@
 //! `quorate kv`: keys, transactions, watches and leases.
 
+mod alarm;
 mod compact;
 mod delete;
 mod get;
@@ -46,6 +47,7 @@ enum Command {
     Watch(watch::Args),
     Lease(lease::Args),
     Compact(compact::Args),
+    Alarm(alarm::Args),
     Status(status::Args),
 }
 
@@ -71,6 +73,7 @@ impl Args {
                 Command::Watch(args) => args.run(&client, json).await,
                 Command::Lease(args) => args.run(&client, json).await,
                 Command::Compact(args) => args.run(&client, json).await,
+                Command::Alarm(args) => args.run(&client, json).await,
                 Command::Status(args) => args.run(&self.connection, json).await,
             };
             // The outcome does not depend on this. A session that stays open is replaced by a newer

@@ -1,6 +1,6 @@
 //! Members that do not take part.
 
-use super::{critical_if, names, or_replace, warning_if};
+use super::{critical_if, data_dir, names, or_replace, warning_if};
 use crate::cluster::{Cluster, Member, Unreached, alone_ms};
 use crate::events::EVENTS_KEPT_S;
 use crate::finding::{Finding, Kind, Severity};
@@ -438,16 +438,14 @@ fn rebuilt(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Opt
         impact += &format!(" Until it has copied {}, do not stop another node.", list(&copying));
     }
 
+    let dir = data_dir(cluster.members.get(name).and_then(|member| member.status));
     let problem = format!("{name} has lost its data within the last day, and has rejoined.");
     let finding = Finding::new(Kind::NodeRebuilt, warning_if(!copying.is_empty()), problem)
         .node(name)
         .since(unix_s)
         .affecting(copying)
         .impact(impact)
-        .fix(
-            "findmnt --target /var/lib/quorate",
-            format!("on {name}: shows the disk that it uses"),
-        );
+        .fix(format!("findmnt --target {dir}"), format!("on {name}: shows the disk that it uses"));
     Some(finding)
 }
 

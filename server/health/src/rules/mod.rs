@@ -14,19 +14,19 @@ mod stability;
 mod symptoms;
 mod workload;
 
-use crate::cluster::Cluster;
+use crate::advice::word;
+use crate::cluster::{Cluster, Member};
 use crate::finding::{Finding, Kind, Severity};
 use crate::health::NodeState;
 use crate::keyspace::{Keyspace, Shard};
+use crate::status::NodeStatus;
 pub use backups::restorable;
 pub use members::nobody_responds;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 
 const REPLACE: &str = "quorate member replace";
-const RECOVER: &str = "quorate snapshot save default.db --keyspace default    # if a majority has lost its disks; \
-                       then follow docs/operating/members.md#recover-from-a-lost-majority";
-const RECOVER_SHARDS: &str =
-    "quorate member recover NAME... --dry-run    # if these nodes have lost their disks";
+/// Where the package has it.
+const USUAL_DATA_DIR: &str = "/var/lib/quorate";
 
 /// A restart or an election can affect the recent requests for this long.
 const RECENT_S: u64 = 20;
@@ -53,10 +53,8 @@ const RULES: [Rule; 13] = [
 pub fn all(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Vec<Finding> {
     let mut findings = Vec::new();
     RULES.iter().for_each(|rule| rule(cluster, keyspaces, &mut findings));
-    findings
-        .iter_mut()
-        .for_each(|finding| recover_instead_of_replacing(cluster, keyspaces, finding));
-    findings
+    let adapted = |finding| recover_instead_of_replacing(cluster, keyspaces, finding);
+    findings.into_iter().map(adapted).collect()
 }
 
 /// Members cannot be changed without a majority, and a new member cannot join a shard that has
@@ -64,9 +62,9 @@ pub fn all(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Vec<Finding> {
 fn recover_instead_of_replacing(
     cluster: &Cluster<'_>,
     keyspaces: &[Keyspace<'_>],
-    finding: &mut Finding,
-) {
-    let Some((other_fixes, _)) = finding.fix.split_once(REPLACE) else { return };
+    mut finding: Finding,
+) -> Finding {
+    let Some((other_fixes, _)) = finding.fix.split_once(REPLACE) else { return finding };
     let is_blocked = |keyspace: &Keyspace<'_>| {
         let is_needed = |shard: &&Shard<'_>| {
             keyspace.name == DEFAULT_KEYSPACE
@@ -80,11 +78,51 @@ fn recover_instead_of_replacing(
             })
     };
     let blocked = names(keyspaces, is_blocked);
-    if !blocked.is_empty() {
-        let needs_new_cluster = blocked.contains(&DEFAULT_KEYSPACE) && !cluster.has_majority();
-        let recover = if needs_new_cluster { RECOVER } else { RECOVER_SHARDS };
-        finding.fix = format!("{other_fixes}{recover}");
+    if blocked.is_empty() {
+        return finding;
     }
+
+    finding.fix = other_fixes.trim_end().to_owned();
+    match blocked.contains(&DEFAULT_KEYSPACE) && !cluster.has_majority() {
+        true => save_remaining_data(finding, cluster),
+        false => recover_shards(finding, cluster),
+    }
+}
+
+/// Adds the command that saves all data of a remaining node, for a new cluster.
+fn save_remaining_data(finding: Finding, cluster: &Cluster<'_>) -> Finding {
+    let Some((name, status)) = cluster.statuses.first() else { return finding };
+    finding.fix(
+        format!("quorate snapshot save --all saved --data-dir {}", data_dir(Some(status))),
+        format!(
+            "as root on {name}, if a majority has lost its disks; then follow \
+             docs/operating/members.md#recover-from-a-lost-majority"
+        ),
+    )
+}
+
+/// Adds the command that lets shards continue without the members that are missing.
+fn recover_shards(finding: Finding, cluster: &Cluster<'_>) -> Finding {
+    let is_missing =
+        |member: &&Member<'_>| member.status.is_none() && member.state != NodeState::Up;
+    // Commands know a member that has never started only by its id.
+    let argument = |member: &Member<'_>| {
+        let listed = member.listed;
+        word(if listed.has_started { &listed.name } else { &listed.id }).into_owned()
+    };
+    let missing: Vec<String> = cluster.members.values().filter(is_missing).map(argument).collect();
+
+    let missing = if missing.is_empty() { "NAME...".to_owned() } else { missing.join(" ") };
+    finding.fix(
+        format!("quorate member recover {missing} --dry-run"),
+        "if these nodes have lost their disks",
+    )
+}
+
+/// The data directory of a node, as a word of a shell.
+fn data_dir(status: Option<&NodeStatus>) -> String {
+    let reported = status.and_then(|status| status.disk.data_dir.as_deref());
+    word(reported.unwrap_or(USUAL_DATA_DIR)).into_owned()
 }
 
 /// Whether clients get errors because of a finding.
@@ -114,5 +152,5 @@ fn critical_if(clients_get_errors: bool) -> Severity {
 
 /// Adds the command that replaces a member. It must be the last one.
 fn or_replace(finding: Finding, name: &str, when: &str) -> Finding {
-    finding.fix(format!("{REPLACE} {name} http://NEW-HOST:2380"), when)
+    finding.fix(format!("{REPLACE} {} http://NEW-HOST:2380", word(name)), when)
 }

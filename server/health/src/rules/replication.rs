@@ -1,6 +1,6 @@
 //! Shards that lack a leader or replicas, and replicas that lack data.
 
-use super::{names, warning_if};
+use super::{data_dir, names, recover_shards, warning_if};
 use crate::cluster::{Cluster, Member};
 use crate::finding::{Finding, Kind, Severity};
 use crate::keyspace::{Behind, Keyspace, Shard};
@@ -26,7 +26,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
             no_leader(cluster, keyspace, has_majority),
             no_quorum(cluster, keyspace).or(too_small(keyspace)),
         ];
-        let found = found.into_iter().flatten().chain(differences(keyspace));
+        let found = found.into_iter().flatten().chain(differences(cluster, keyspace));
         out.extend(found.map(|finding| finding.keyspace(keyspace.name)));
     }
     for name in cluster.members.keys() {
@@ -89,7 +89,7 @@ fn no_leader(
     let mut finding = start_nodes(finding, cluster, keyspace, &shards);
     let lacks_quorum = keyspace.shards.iter().any(|shard| !shard.has_quorum(cluster));
     if has_majority && keyspace.is_placed(cluster) || lacks_quorum && cluster.has_majority() {
-        finding.fix += &format!("\n{}", super::RECOVER_SHARDS);
+        finding = recover_shards(finding, cluster);
     }
     Some(finding.shards(shards).since(cluster.unix_s.saturating_sub(lasted_s)))
 }
@@ -131,7 +131,7 @@ fn too_small(keyspace: &Keyspace<'_>) -> Option<Finding> {
     })
 }
 
-fn differences(keyspace: &Keyspace<'_>) -> Vec<Finding> {
+fn differences(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Vec<Finding> {
     let mut found = Vec::new();
     for (node, report) in &keyspace.reports {
         let differs = |shard: &ShardStatus| {
@@ -142,22 +142,35 @@ fn differences(keyspace: &Keyspace<'_>) -> Vec<Finding> {
         if !shards.is_empty() {
             let problem =
                 format!("The data of {} on {node} differs from the leader's.", keyspace.name);
+            let impact = format!(
+                "{node} refuses requests for this data. It may have acknowledged writes that the others have lost."
+            );
+            let dir = data_dir(cluster.members.get(node).and_then(|member| member.status));
             let finding = Finding::new(Kind::ReplicaDiffers, Severity::Critical, problem)
                 .node(node)
                 .shards(shards)
-                .impact(format!("{node} refuses requests for this data. It may have acknowledged writes that the others have lost."))
-.fix("cp -a /var/lib/quorate /var/lib/quorate-kept", format!("on {node}, after stopping it"))
-.fix("journalctl -u quorate", format!("on {node}: says whether the leader lacks entries; then follow the guide"));
+                .impact(impact)
+                .fix(format!("cp -a {dir} {dir}-kept"), format!("on {node}, after stopping it"))
+                .fix(
+                    "journalctl -u quorate",
+                    format!(
+                        "on {node}: says whether the leader lacks entries; then follow the guide"
+                    ),
+                );
             found.push(finding);
         }
     }
     let mut histories = keyspace.reports.iter().filter_map(|(_, report)| report.history.as_ref());
     if found.is_empty() && histories.any(|history| history.has_corruption_alarm) {
-        let problem = format!("The keyspace {} has the alarm CORRUPT.", keyspace.name);
+        let name = keyspace.name;
+        let problem = format!("The keyspace {name} has the alarm CORRUPT.");
         let finding = Finding::new(Kind::ReplicaDiffers, Severity::Critical, problem)
             .impact("Writes are refused.")
-            .fix("etcdctl alarm list", "shows the member: follow the guide")
-            .fix("etcdctl alarm disarm", "afterward");
+            .fix(
+                format!("quorate kv alarm list --keyspace {name}"),
+                "shows the member: follow the guide",
+            )
+            .fix(format!("quorate kv alarm disarm corrupt --keyspace {name}"), "afterward");
         found.push(finding);
     }
     found

@@ -1,12 +1,12 @@
 //! Disks, memory, quotas and connections: near their limits, and at them.
 
-use super::{names, warning_if};
+use super::{data_dir, names, warning_if};
+use crate::advice::word;
 use crate::cluster::Cluster;
 use crate::finding::{Finding, Kind, Severity};
 use crate::keyspace::{Keyspace, Shard};
 use crate::status::{DiskStatus, NodeStatus, RefusalCause};
 use crate::text::{bytes, list, time};
-use quorate_node::declaration::DEFAULT_KEYSPACE;
 
 /// Memory and connections are almost used up from this share on.
 const ALMOST_PERCENT: u64 = 90;
@@ -75,7 +75,11 @@ fn disk_space(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Op
     };
     let advice =
         format!("on {name}: free disk space there. If all nodes fill up, delete keys and compact");
-    Some(finding.affecting(names(keyspaces, |_| true)).fix("df -h", advice))
+    Some(
+        finding
+            .affecting(names(keyspaces, |_| true))
+            .fix(format!("df -h {}", data_dir(Some(status))), advice),
+    )
 }
 
 fn disk_speed(cluster: &Cluster<'_>, name: &str, disk: &DiskStatus) -> Option<Finding> {
@@ -114,8 +118,15 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
         if memory.limit_bytes.is_some_and(|limit| higher > limit / 4 * 3) {
             return finding.fix("free -h", format!("on {name}: add memory{or_delete}"));
         }
-        let advice = format!("on {name}, if it has the memory; also set --memory-limit{or_delete}");
-        finding.fix(format!("redis-cli config set maxmemory {higher}"), advice)
+
+        // The setting is one of this node.
+        let member = status.members.iter().find(|member| member.id == status.node_id);
+        let endpoint = member.and_then(|member| member.client_urls.first());
+        let endpoint = word(endpoint.map_or("HOST:PORT", String::as_str));
+        finding.fix(
+            format!("quorate redis config set maxmemory {higher} --endpoints {endpoint}"),
+            format!("if {name} has the memory; also set its --memory-limit{or_delete}"),
+        )
     };
     let usage = |limit| format!("it uses {} of {}", bytes(resident), bytes(limit));
 
@@ -210,16 +221,16 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
         return None;
     };
 
-    let command = match keyspace.declaration.select {
-        Some(database) => format!("redis-cli -n {database} --bigkeys"),
-        None => "redis-cli --bigkeys".to_owned(),
-    };
-    let finding =
-        finding.fix(command, format!("as a user of {}: shows which keys to delete", keyspace.name));
-    Some(finding.fix(
-        format!("quorate keyspace alter {} --quota-bytes SIZE", keyspace.name),
-        "raises the limit",
-    ))
+    let name = keyspace.name;
+    let finding = finding
+        .fix(format!("quorate redis --bigkeys --keyspace {name}"), "shows which keys to delete");
+    Some(finding.fix(double_quota(name, max), "doubles the limit"))
+}
+
+/// The command that gives a keyspace twice these bytes, or a little more.
+fn double_quota(name: &str, len_bytes: u64) -> String {
+    let mib = 2 * len_bytes.div_ceil(1 << 20).max(1);
+    format!("quorate keyspace alter {name} --quota-bytes {mib}mb")
 }
 
 fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
@@ -236,15 +247,12 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
             "The keyspace {name} has the alarm NOSPACE, with {} of keys, history and leases.",
             bytes(used)
         );
-        let finding = Finding::new(Kind::QuotaUsed, Severity::Critical, problem)
-            .impact("Writes that add data are refused. Reads and deletes succeed.");
-        match name == DEFAULT_KEYSPACE {
-            true => finding.fix(
-                "etcdctl alarm disarm",
+        Finding::new(Kind::QuotaUsed, Severity::Critical, problem)
+            .impact("Writes that add data are refused. Reads and deletes succeed.")
+            .fix(
+                format!("quorate kv alarm disarm nospace --keyspace {name}"),
                 "if an operator has raised it, or after the next step",
-            ),
-            false => finding,
-        }
+            )
     } else {
         let problem =
             format!("The keyspace {name} uses {} of its quota of {}.", bytes(used), bytes(near?));
@@ -262,15 +270,13 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
                 ),
             ),
         true => finding.fix(
-            "etcdctl lease list",
-            format!("as a user of {name}: leases count, too, so revoke some"),
+            format!("quorate kv lease list --keyspace {name}"),
+            "leases count, too, so revoke some",
         ),
         false => finding,
     };
-    Some(finding.fix(
-        format!("quorate keyspace alter {name} --quota-bytes SIZE"),
-        "raises the quota. Or delete keys, and compact",
-    ))
+    let raise = double_quota(name, used.max(history.quota_bytes.unwrap_or(0)));
+    Some(finding.fix(raise, "doubles the quota. Or delete keys, and compact"))
 }
 
 fn connections(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Option<Finding> {

@@ -176,7 +176,7 @@ fn wrong_certificate(name: &str, status: &NodeStatus) -> Option<Finding> {
         .node(name)
         .impact("Clients that use this address refuse the connection.")
         .fix(
-            "openssl x509 -noout -ext subjectAltName -in node.pem",
+            "openssl x509 -noout -ext subjectAltName -in /etc/quorate/node.pem",
             format!("on {name}: is it the file of another node?"),
         );
     Some(finding)
@@ -191,7 +191,7 @@ fn next_start(name: &str, status: &NodeStatus) -> Option<Finding> {
         .node(name)
         .impact("It still runs with what it has open. Do not restart it before this is repaired.")
         .fix(
-            "ls -lt /etc/quorate; df -i /var/lib/quorate",
+            format!("ls -lt /etc/quorate; df -i {}", super::data_dir(Some(status))),
             format!("on {name}: shows what has changed, and the free inodes"),
         );
     Some(finding)

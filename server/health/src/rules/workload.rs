@@ -61,7 +61,7 @@ fn pause(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Option<Finding> {
             "The {what} to {} wait, until the pause ends or their clients give up.",
             list(&redis)
         ));
-    Some(finding.fix("redis-cli CLIENT UNPAUSE", "on any node: ends the pause on all of them"))
+    Some(finding.fix("quorate redis client unpause", "ends the pause on all nodes"))
 }
 
 fn stuck_split(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> {
@@ -97,7 +97,7 @@ fn large_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
             .shards(shards)
             .impact("Its nodes can be fuller than the others, and it takes longer to move.")
             .fix(
-                "redis-cli --bigkeys",
+                format!("quorate redis --bigkeys --keyspace {}", keyspace.name),
                 "shows large keys: divide them, or give fewer keys the same {tag}",
             )
     })
@@ -115,7 +115,7 @@ fn hot_bucket(keyspace: &Keyspace<'_>) -> Option<Finding> {
             "These keys are limited by the speed of one shard. Neither splits nor more nodes help.",
         )
         .fix(
-            "redis-cli monitor",
+            format!("quorate redis monitor --keyspace {}", keyspace.name),
             "shows the keys: use more of them, and give fewer the same {tag}",
         );
     Some(finding.shards(vec![shard]))
@@ -146,7 +146,7 @@ fn hot_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let finding = Finding::new(Kind::HotShard, Severity::Warning, problem)
         .impact("The keys of a shard are limited by the speed of its leader, however many nodes there are.")
         .fix(
-            "redis-cli monitor",
+            format!("quorate redis monitor --keyspace {name}"),
             format!("shows the keys in database {database}: give fewer of them the same {{tag}}"),
         );
     Some(finding.shards(shards))
@@ -169,8 +169,8 @@ fn hot_key(keyspace: &Keyspace<'_>) -> Option<Finding> {
         .shards(vec![shard])
         .impact("This key is limited by the speed of one shard. More nodes do not help.")
         .fix(
-            "quorate status --check --user root",
-            "shows the key: split it into several, or cache it in the clients",
+            "quorate status",
+            "as root: shows the key: split it into several, or cache it in the clients",
         );
     Some(Finding { key: key.clone(), ..finding })
 }
@@ -202,11 +202,8 @@ fn history(keyspace: &Keyspace<'_>) -> Option<Finding> {
             "systemctl restart quorate",
             "on each node in turn, after you have set --auto-compaction-retention 1h",
         );
-    Some(match name == DEFAULT_KEYSPACE {
-        true => finding
-            .fix(format!("etcdctl compaction {}", history.revision), "deletes all history now"),
-        false => finding,
-    })
+    let compact = format!("quorate kv compact {} --keyspace {name}", history.revision);
+    Some(finding.fix(compact, "deletes all history now"))
 }
 
 /// Only the leader expires leases.

@@ -1,6 +1,7 @@
 //! Clusters with faults, as statuses.
 
 mod findings;
+mod fixes;
 mod readers;
 mod readiness;
 mod refusals;

@@ -291,7 +291,9 @@ fn of_members(
 
 fn disk(handle: &Handle) -> DiskStatus {
     let free = handle.free_space();
+    let data_dir = handle.data_dir().and_then(|dir| std::path::absolute(dir).ok());
     DiskStatus {
+        data_dir: data_dir.map(|dir| dir.display().to_string()),
         free_bytes: free.map(|free| free.len_bytes),
         reserve_bytes: free.map_or(0, |free| free.reserve_len_bytes),
         log_len_bytes: handle.log_counters().disk_len_bytes,

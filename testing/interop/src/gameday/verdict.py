@@ -25,7 +25,7 @@ ERRORS_MIN, ERRORS_SHARE_MAX = 10, 1 / 3
 # What all nodes together may use afterwards: this many times what they used before, and this much more.
 USAGE_MAX = {"bytes of memory": (1.3, 100 * MIB), "bytes on disks": (2, 500 * MIB), "cores": (3, 0.5)}
 # Advice that changes nothing. The rest would end the condition, or give up data.
-READING_ADVICE = r"curl |quorate (status|audit|\S+ (list|show|status))\b(?!.*--follow)"
+READING_ADVICE = r"quorate (status|audit|\S+ (list|show|status))\b(?!.*--follow)"
 
 
 class Abnormal(Failed):
@@ -278,7 +278,7 @@ class Run:
             self.tried_advice.add(command)
 
             try:
-                self.cluster.operate(command.replace("NODE", self.cluster.serving()[0].host))
+                self.cluster.operate(command)
             except Failed as error:
                 # A `status` also exits with 1 if it has worked, and shows a problem.
                 has_own_error = re.search(r" quorate: (?!the backup is behind or fails)", str(error))

@@ -3,6 +3,7 @@
 //! **Invariant:** a command is sent at most once. Other nodes are tried only until there is a
 //! connection.
 
+mod big_keys;
 pub(crate) mod connect;
 mod format;
 
@@ -39,6 +40,7 @@ const FOR_CONNECTION: [&str; 4] = ["multi", "watch", "select", "keyspace"];
   quorate redis incr visits
   quorate redis hgetall cart:17 --keyspace carts --json
   quorate redis subscribe news
+  quorate redis --bigkeys --keyspace carts
   quorate redis info --to 10.0.0.1:6379 --cacert ca.pem --user ann:secret
   quorate redis -- set option --verbose
   printf 'multi\\nincr a\\nincr b\\nexec\\n' | quorate redis")]
@@ -53,6 +55,9 @@ pub struct Args {
     /// The database [default: 0]
     #[arg(long, value_name = "N")]
     select: Option<u16>,
+    /// Instead of a command, scan the database, and print its 20 largest keys, each with its bytes
+    #[arg(long, conflicts_with = "words")]
+    bigkeys: bool,
     /// Print each reply as a line of JSON; bytes that are not text become an object with the field
     /// base64
     #[arg(long)]
@@ -69,6 +74,9 @@ impl Args {
 
         block_on(async {
             let mut session = self.open().await?;
+            if self.bigkeys {
+                return session.print_big_keys().await;
+            }
             if self.words.is_empty() {
                 return session.run_lines().await;
             }
@@ -213,6 +221,14 @@ impl Session {
                 Err(failure) => eprintln!("(error) {failure}"),
             }
         }
+    }
+
+    async fn print_big_keys(&mut self) -> Result<(), Failure> {
+        let keys = big_keys::find(&mut self.link, self.timeout.unwrap_or(TIMEOUT)).await?;
+        let row = |(len_bytes, key): (u64, Bytes)| {
+            Reply::Array(vec![Reply::Bulk(key), Reply::Integer(len_bytes.cast_signed())])
+        };
+        Ok(self.print(&Reply::Array(keys.into_iter().map(row).collect()))?)
     }
 
     fn finish(&self) -> Result<(), Failure> {
