@@ -79,6 +79,7 @@ impl Args {
         let text = match &self.config {
             Some(path) => read(path)?,
             None => format!(
+                // tidy: allow(debug) this is an array of TOML
                 "listen = \"{}\"\nadmin = \"{}\"\nupstream.service.hosts = {:?}\n[[route]]\nupstream = \"service\"\n",
                 self.listen, self.admin, self.hosts
             ),

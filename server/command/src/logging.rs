@@ -63,7 +63,7 @@ impl LogArgs {
             Some("json") => lines.json().flatten_event(true).with_ansi(false).boxed(),
             Some(other) => {
                 return Err(Failure::Usage(format!(
-                    "--log-format: {other:?} must be text or json"
+                    "--log-format: \"{other}\" must be text or json"
                 )));
             }
         };

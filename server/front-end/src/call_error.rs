@@ -169,6 +169,7 @@ impl CallError {
         let cause = self.cause();
         // The message of a client's own error can contain its data.
         let quote = if cause.for_health() == RefusalCause::Client {
+            // tidy: allow(debug) this is the name of the code in gRPC
             format!("{:?}", self.code())
         } else {
             self.message().to_owned()

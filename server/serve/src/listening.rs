@@ -175,7 +175,7 @@ impl Endpoints {
                 Ok(listener) => Ok((listener, endpoint.clone())),
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                     Err(Failure::Usage(format!(
-                        "{:?} is no address to listen on: use HOST:PORT, such as 127.0.0.1:2379",
+                        "\"{}\" is no address to listen on: use HOST:PORT, such as 127.0.0.1:2379",
                         endpoint.address
                     )))
                 }

@@ -217,7 +217,7 @@ fn describe(permission: Option<&Permission>) -> [String; 2] {
         _ if range == Keys::prefix(permission.key.clone()) => format!("prefix {first}"),
         end => format!("from {first} before {}", text(end)),
     };
-    [format!("{:?}", permission.perm_type()).to_lowercase(), keys]
+    [permission.perm_type().as_str_name().to_lowercase(), keys]
 }
 
 async fn show(client: &Client, names: Vec<String>, json: bool) -> Result<(), Failure> {

@@ -7,6 +7,7 @@
 mod bodies;
 mod counts;
 mod cycles;
+mod debug_output;
 mod docs;
 mod features;
 mod layers;
@@ -50,7 +51,7 @@ impl fmt::Display for Violation {
 
 type Rule = fn(&Tree) -> Vec<Violation>;
 
-const RULES: [(&str, Rule); 13] = [
+const RULES: [(&str, Rule); 14] = [
     ("layers: crates depend only on lower folders", layers::check),
     ("purity: cores do no input or output", purity::check),
     ("cycles: modules do not depend on each other in cycles", cycles::check),
@@ -62,6 +63,7 @@ const RULES: [(&str, Rule); 13] = [
     ("features: all tests use one build of each library", features::check),
     ("counts: one variable scales all random tests", counts::check),
     ("words: no open ends, no private registries", words::check),
+    ("debug output: none in texts for operators", debug_output::check),
     ("docs: paths and commands exist", docs::check),
     ("numbers: documents agree with constants, the README is short", numbers::check),
 ];

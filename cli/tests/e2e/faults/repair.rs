@@ -333,10 +333,10 @@ fn the_last_of_three_nodes_saves_its_replicas() {
             .filter_map(|endpoint| endpoint.status);
         statuses.filter_map(|status| Some(status.keyspace("whole")?.keys)).eq([2])
     });
-    let (file, _) = partial_backup(&cluster, 2, "whole", "the newest writes in the shards [0]");
+    let (file, _) = partial_backup(&cluster, 2, "whole", "the newest writes in shard 0 of");
     assert_eq!(count(&file, "logged"), 2);
     let (file, note) =
-        partial_backup(&cluster, 2, "redis", "the newest writes in the shards [0, 64, 128, 192]");
+        partial_backup(&cluster, 2, "redis", "the newest writes in the shards 0, 64, 128, 192 of");
     assert!(count(&file, "survivor") == KEYS.len() && !note.contains("all keys"), "{note}");
     assert!(note.contains("of keyspace default"), "{note}");
     check(

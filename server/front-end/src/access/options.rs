@@ -42,16 +42,16 @@ pub enum TokenKind {
 #[derive(Debug, thiserror::Error)]
 pub enum AuthOptionsError {
     #[error(
-        "{0:?} is not a type of tokens: use simple, or jwt,sign-method=…,pub-key=FILE,priv-key=FILE,ttl=5m"
+        "\"{0}\" is not a type of tokens: use simple, or jwt,sign-method=…,pub-key=FILE,priv-key=FILE,ttl=5m"
     )]
     UnknownKind(String),
     /// The option is unknown, duplicate, or not NAME=VALUE.
     #[error(
-        "{0:?} is not an option for JWT: use sign-method=…, pub-key=FILE, priv-key=FILE and ttl=TIME, each at most once"
+        "\"{0}\" is not an option for JWT: use sign-method=…, pub-key=FILE, priv-key=FILE and ttl=TIME, each at most once"
     )]
     UnknownOption(String),
     #[error(
-        "sign-method={0:?} is not supported: use HS256, HS384, HS512, RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or \
+        "sign-method=\"{0}\" is not supported: use HS256, HS384, HS512, RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or \
          EdDSA"
     )]
     UnknownMethod(String),
@@ -70,7 +70,7 @@ pub enum AuthOptionsError {
         #[source]
         source: jsonwebtoken::errors::Error,
     },
-    #[error("ttl={0:?} is not a duration: use 300s or 5m")]
+    #[error("ttl=\"{0}\" is not a duration: use 300s or 5m")]
     BadTtl(String),
     #[error("the bcrypt cost must be from 4 to 31, not {0}")]
     BadCost(u32),

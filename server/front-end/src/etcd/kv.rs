@@ -142,7 +142,7 @@ pub(super) fn allow_conditions(call: &Rpc) -> Result<(), CallError> {
         return Ok(());
     }
     Err(CallError::failed_precondition(format!(
-        "keyspace {:?} is {level}: a conditional write needs a linearizable keyspace, because the client may have read stale \
+        "keyspace \"{}\" is {level}: a conditional write needs a linearizable keyspace, because the client may have read stale \
          data before",
         keyspace.name()
     )))

@@ -274,6 +274,7 @@ fn denial(status: &CallError) -> Option<WatchRefusal> {
 
 /// A status as Go formats it. Clients compare this text.
 fn as_text(status: &CallError) -> String {
+    // tidy: allow(debug) this is the name of the code in gRPC
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 

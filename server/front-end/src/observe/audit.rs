@@ -5,7 +5,9 @@
 
 use crate::failure::{Failure, audited_code};
 use quorate_driver::{AuditEvent, AuditKind, Handle, audit_name};
-use quorate_kv::{Access, AuthCommand, Command, KeyRange, Operation, TxnRequest};
+use quorate_kv::{
+    Access, Alarm, AlarmCommand, AuthCommand, Command, KeyRange, Operation, TxnRequest,
+};
 use quorate_membership::MemberCommand;
 use quorate_node::declaration::Audit;
 use quorate_redis_data::Group;
@@ -56,7 +58,7 @@ pub(crate) fn of_write(
     match command {
         Command::Auth(change) => return Some((AuditKind::Change, of_auth(change))),
         Command::Members(change) => return Some((AuditKind::Change, of_members(change))),
-        Command::Alarm(change) => return Some((AuditKind::Keyspace, vec![format!("{change:?}")])),
+        Command::Alarm(change) => return Some((AuditKind::Keyspace, vec![of_alarm(change)])),
         Command::Put(put) => changes.put(&put.key),
         Command::Delete(delete) => changes.delete(&delete.range),
         Command::Txn(txn) => changes.txn(txn),
@@ -152,6 +154,15 @@ fn of_auth(change: &AuthCommand) -> Vec<String> {
             keys(role, keyspace, range).collect()
         }
     }
+}
+
+fn of_alarm(change: &AlarmCommand) -> String {
+    let (verb, Alarm { kind, member }) = match change {
+        AlarmCommand::Raise { alarm, .. } => ("raise", alarm),
+        AlarmCommand::Disarm { alarm } => ("disarm", alarm),
+        AlarmCommand::Clear => return "disarm NOSPACE".to_owned(),
+    };
+    format!("{verb} {} of member {member}", crate::etcd::alarm::name(*kind))
 }
 
 fn of_members(change: &MemberCommand) -> Vec<String> {

@@ -466,6 +466,7 @@ fn code_name(code: Code) -> String {
     match code {
         Code::Ok => "OK".to_owned(),
         Code::Cancelled => "Canceled".to_owned(),
+        // tidy: allow(debug) this is the name of the code in gRPC
         other => format!("{other:?}"),
     }
 }

@@ -19,6 +19,7 @@ use quorate_health::status::{
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus, UserCounters};
 use quorate_membership::{ClusterMetadata, Task, Withheld};
+use quorate_node::AutoCompaction;
 use quorate_os::{Process, available_memory_bytes};
 use quorate_redis_server::{AccountUsage, Purpose};
 use quorate_types::Lock;
@@ -62,8 +63,8 @@ pub(super) fn status(server: &Server) -> NodeStatus {
     let handle = &server.handle;
     let options = &server.options;
     let members = handle.members();
-    let names = Names::new(&members);
     let default = server.default_keyspace().keyspace.local_view();
+    let names = Names::new(&members, default.members().removed.values());
     let certificates = certificates(server, &members);
     let mut start_obstacles = options.monitor.start_obstacles.hold().clone();
     start_obstacles
@@ -150,14 +151,24 @@ fn settings(server: &Server) -> BTreeMap<String, String> {
     let handle = &server.handle;
     let timing = handle.timing();
     let off = || "off".to_owned();
+    let retention = match handle.auto_compaction() {
+        AutoCompaction::Off => off(),
+        AutoCompaction::Periodic { retention } => format!("{}s", retention.as_secs()),
+        AutoCompaction::Revision { retention } => format!("{retention} revisions"),
+    };
+    let saga_hosts: Vec<&str> = server.options.saga_hosts.iter().map(String::as_str).collect();
+
     let all = [
         ("election-timeout", format!("{}ms", ms(timing.election_min))),
         (
             "lease-read-drift-ppm",
             timing.lease_read_drift_ppm.map_or_else(off, |ppm| ppm.to_string()),
         ),
-        ("repair-after", handle.repair_after().map_or_else(off, |after| format!("{after:?}"))),
-        ("auto-compaction-retention", format!("{:?}", handle.auto_compaction()).to_lowercase()),
+        (
+            "repair-after",
+            handle.repair_after().map_or_else(off, |after| format!("{}s", after.as_secs_f64())),
+        ),
+        ("auto-compaction-retention", retention),
         ("quota-backend-bytes", handle.quota().len_bytes.to_string()),
         ("max-request-bytes", server.options.max_request_len_bytes.to_string()),
         (
@@ -167,7 +178,10 @@ fn settings(server: &Server) -> BTreeMap<String, String> {
                 .filter(|address| !address.is_empty())
                 .map_or_else(off, |_| "on".to_owned()),
         ),
-        ("saga-hosts", format!("{:?}", Vec::from_iter(&server.options.saga_hosts))),
+        (
+            "saga-hosts",
+            if saga_hosts.is_empty() { "none".to_owned() } else { saga_hosts.join(",") },
+        ),
         ("max-txn-ops", server.options.txn_operations_max.to_string()),
     ];
     let transition = handle.is_in_peer_transition().then(|| ("peer-transition", "on".to_owned()));

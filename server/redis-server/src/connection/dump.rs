@@ -113,7 +113,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         while let Some(chunk) = dump.chunks.recv().await {
             self.send_chunk(&chunk).await?;
         }
-        outcome(dump).await.map_err(|refusal| io::Error::other(format!("{refusal:?}")))?;
+        outcome(dump).await.map_err(|refusal| match refusal {
+            Reply::Error(text) => io::Error::other(String::from_utf8_lossy(&text).into_owned()),
+            _ => io::Error::other("the dump file is incomplete"),
+        })?;
         self.send_chunk(mark.as_bytes()).await
     }
 

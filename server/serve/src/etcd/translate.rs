@@ -159,7 +159,7 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
         Some("existing") => put("cluster-state", "existing"),
         Some(other) => {
             return Err(format!(
-                "--initial-cluster-state: {other:?} must be \"new\" or \"existing\""
+                "--initial-cluster-state: \"{other}\" must be \"new\" or \"existing\""
             ));
         }
     }
@@ -221,7 +221,7 @@ fn observing<'a>(
         Some(level @ ("debug" | "info" | "warn" | "error")) => put("log-level", level),
         Some("dpanic" | "panic" | "fatal") => put("log-level", "error"),
         Some(other) => {
-            return Err(format!("--log-level: {other:?} must be debug, info, warn or error"));
+            return Err(format!("--log-level: \"{other}\" must be debug, info, warn or error"));
         }
     }
     match get("log-format") {
@@ -229,7 +229,7 @@ fn observing<'a>(
         Some("json") => put("log-format", "json"),
         Some("console") => put("log-format", "text"),
         Some(other) => {
-            return Err(format!("--log-format: {other:?} must be \"json\" or \"console\""));
+            return Err(format!("--log-format: \"{other}\" must be \"json\" or \"console\""));
         }
     }
     match get("log-outputs") {

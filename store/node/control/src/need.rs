@@ -14,6 +14,7 @@ use crate::interface::{Cluster, Report, Survey};
 use quorate_membership::{ClusterMetadata, Member};
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Keyspace, Level};
 use quorate_types::{GroupId, NodeId, bug};
+use std::fmt;
 
 /// Data that the cluster wants to give up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,6 +39,18 @@ pub enum Need {
     Repair,
     /// A forced recovery has given up an earlier id of this node. Only a person deletes its files.
     Recovery,
+}
+
+impl fmt::Display for Need {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Need::Unknown => "this node does not know the state of all shards yet",
+            Need::Entries(_) => "a shard has not shown that it works without it",
+            Need::Writes(_) => "it may have the only copy of a causal or eventual write",
+            Need::Repair => "this node is not repaired yet",
+            Need::Recovery => "a forced recovery has given it up",
+        })
+    }
 }
 
 /// The first reason to keep `disk`. `None` if all shards have everything that is on it.

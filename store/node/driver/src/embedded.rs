@@ -28,7 +28,7 @@ const RENEWALS_PER_TTL: u32 = 3;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The store rejected the request, which has had no effect.
-    #[error("refused: {0:?}")]
+    #[error("refused: {0}")]
     Refused(Refusal),
     /// There is no outcome. The error says whether a write may have been executed.
     #[error(transparent)]
@@ -37,7 +37,7 @@ pub enum Error {
     #[error("cannot read the tables: {0}")]
     Tables(quorate_table::TableError),
     /// The keyspace is not declared.
-    #[error("keyspace {0:?} is not declared")]
+    #[error("keyspace \"{0}\" is not declared")]
     NoKeyspace(String),
 }
 

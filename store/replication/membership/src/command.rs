@@ -8,6 +8,7 @@ use crate::usage::Usage;
 use quorate_leaderless::Epoch;
 use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// Maximum number of learners that have never started. etcd has this limit for all learners.
 pub const LEARNERS_MAX: usize = 1;
@@ -103,6 +104,27 @@ pub enum MemberRefusal {
     TooLarge,
     /// The catalog has changed since the proposer has read it.
     CatalogChanged,
+}
+
+impl fmt::Display for MemberRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            MemberRefusal::NotBootstrapped => "the cluster has not started yet",
+            MemberRefusal::NotFound => "there is no such member",
+            MemberRefusal::IdExists => "a member has or had this id",
+            MemberRefusal::PeerUrlExists => "another member has this peer URL",
+            MemberRefusal::InvalidPeerUrls => "a peer URL is missing or invalid",
+            MemberRefusal::TooManyLearners => "too many new members have not started yet",
+            MemberRefusal::TooManyMembers => "the cluster has as many members as it can have",
+            MemberRefusal::NotALearner => "the member already has a vote",
+            MemberRefusal::LastVoter => "the cluster would have no voter",
+            MemberRefusal::LastReplica => {
+                "no other member has all data of a causal or eventual keyspace yet"
+            }
+            MemberRefusal::TooLarge => "the name and the URLs are too long",
+            MemberRefusal::CatalogChanged => "the keyspaces have changed meanwhile",
+        })
+    }
 }
 
 impl From<CatalogChange> for MemberCommand {

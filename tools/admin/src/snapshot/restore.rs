@@ -314,7 +314,7 @@ impl NewNode {
         let cluster = self.cluster.clone().unwrap_or_else(alone);
         if !cluster.contains_key(&self.name) {
             return Err(Failure::Usage(format!(
-                "--cluster does not contain {:?}: set --name to this member's name, or add the member",
+                "--cluster does not contain \"{}\": set --name to this member's name, or add the member",
                 self.name
             )));
         }

@@ -489,10 +489,13 @@ fn missing(saved: &[Saved]) -> Option<String> {
         for (what, shards) in
             [("all keys", &gaps.missing), ("perhaps the newest writes", &gaps.stale)]
         {
-            named.extend(
-                (!shards.is_empty())
-                    .then(|| format!("{what} in the shards {shards:?} of keyspace {keyspace}")),
-            );
+            let numbers: Vec<String> = shards.iter().map(u32::to_string).collect();
+            let part = match &numbers[..] {
+                [] => continue,
+                [number] => format!("shard {number}"),
+                _ => format!("the shards {}", numbers.join(", ")),
+            };
+            named.push(format!("{what} in {part} of keyspace {keyspace}"));
         }
     }
     (!named.is_empty()).then(|| named.join(", and "))

@@ -6,6 +6,7 @@ use crate::requests::alarm::{Alarm, AlarmCommand};
 pub use crate::keys::KeyRange;
 use quorate_membership::{ClusterMetadata, MemberCommand, MemberRefusal, Merge};
 use quorate_types::{Bytes, LeaseId, Revision, SessionId};
+use std::fmt;
 use std::sync::Arc;
 
 /// A key with its value and versions at some revision.
@@ -340,6 +341,50 @@ pub enum Refusal {
     RootRoleMissing,
     /// The change would leave no root user, or a permission covers no key.
     InvalidAuthManagement,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Refusal::EmptyKey => "the key is empty",
+            Refusal::KeyNotFound => "the key does not exist",
+            Refusal::ValueProvided => "the request both keeps and sets the value",
+            Refusal::LeaseProvided => "the request both keeps and sets the lease",
+            Refusal::TooManyOperations => "the transaction has too many operations",
+            Refusal::DuplicateKey => "the transaction writes a key twice",
+            Refusal::InvalidSort => "the sort order is unknown",
+            Refusal::Compacted { .. } => "the revision was compacted",
+            Refusal::FutureRevision => "the revision does not exist yet",
+            Refusal::LeaseNotFound => "the lease does not exist",
+            Refusal::LeaseExists => "the lease already exists",
+            Refusal::LeaseTtlTooLarge => "the time to live is too long",
+            Refusal::TooLarge => "the request is too large",
+            Refusal::OverBudget => "the request needs too much memory or work",
+            Refusal::NeedsLargerBudget => "the request needs more memory than was reserved",
+            Refusal::Fenced => "the keyspace is read-only",
+            Refusal::Held => "a job is changing these keys",
+            Refusal::SessionNotFound => "the write session does not exist",
+            Refusal::SessionSequence { .. } => "the number of the write is out of range",
+            Refusal::NotForSessions => "write sessions do not support this request",
+            Refusal::NoSpace => "the keyspace has the alarm NOSPACE",
+            Refusal::Corrupt => "the keyspace has the alarm CORRUPT",
+            Refusal::TooManyAlarms => "too many alarms are active",
+            Refusal::Members(refusal) => return write!(f, "{refusal}"),
+            Refusal::UserNameEmpty => "the user name is missing",
+            Refusal::RoleNameEmpty => "the role name is missing",
+            Refusal::PermissionDenied => "permission denied",
+            Refusal::AuthRevisionOld => "users or roles have changed since the login",
+            Refusal::UserExists => "the user already exists",
+            Refusal::UserNotFound => "the user does not exist",
+            Refusal::RoleExists => "the role already exists",
+            Refusal::RoleNotFound => "the role does not exist",
+            Refusal::RoleNotGranted => "the user does not have the role",
+            Refusal::PermissionNotGranted => "the role does not have the permission",
+            Refusal::RootUserMissing => "the user root does not exist",
+            Refusal::RootRoleMissing => "the user root does not have the role root",
+            Refusal::InvalidAuthManagement => "the change leaves no root user, or covers no key",
+        })
+    }
 }
 
 /// A lease at some revision.

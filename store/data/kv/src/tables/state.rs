@@ -14,7 +14,7 @@ use quorate_types::Revision;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
     /// The request was rejected.
-    #[error("the read was refused: {0:?}")]
+    #[error("the read was refused: {0}")]
     Refused(Refusal),
     /// The tables failed, and the node must stop.
     #[error("{0}")]

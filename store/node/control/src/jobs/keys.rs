@@ -29,7 +29,7 @@ pub(super) struct KeysLoader {
 
 impl From<ReadError> for Stop {
     fn from(error: ReadError) -> Stop {
-        Stop::Again(format!("this node cannot read the keys: {error:?}"))
+        Stop::Again(format!("this node cannot read the keys: {error}"))
     }
 }
 

@@ -254,7 +254,7 @@ impl LoadRunner {
                 None if !self.holders.check(context, wanted)? => return Ok(step),
                 Some((id, _)) if context.cluster.serving(*id)?.splitting.is_some() => {
                     context.note(format!(
-                        "waits until a split of keyspace {:?} is complete",
+                        "waits until a split of keyspace \"{}\" is complete",
                         wanted.name
                     ));
                     return Ok(step);
@@ -317,7 +317,7 @@ impl LoadRunner {
                 Ok(()) => return Ok(Step::Stage { is_staged: false }),
                 Err(reason) if is_import => return Err(Stop::Fail(reason)),
                 Err(_) if source.level.has_leader() => context.note(format!(
-                    "there is no room for a second copy, so all writes to keyspace {:?} stop while its keys are compared and restored",
+                    "there is no room for a second copy, so all writes to keyspace \"{}\" stop while its keys are compared and restored",
                     source.name
                 )),
                 Err(_) => {}
@@ -554,7 +554,7 @@ fn is_approved(context: &mut Context<'_>, since: Time) -> Result<bool, Stop> {
 fn commit(context: &mut Context<'_>) -> Result<(), Stop> {
     let into = destination(context)?;
     if into.splitting.is_some() {
-        context.note(format!("waits until a split of keyspace {:?} is complete", into.name));
+        context.note(format!("waits until a split of keyspace \"{}\" is complete", into.name));
         return Ok(());
     }
     let step = JobStep::Merge { into: into.id, hidden: context.hidden() };

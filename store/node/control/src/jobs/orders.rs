@@ -25,7 +25,7 @@ pub struct Started {
 pub enum JobRefusal {
     #[error(transparent)]
     Catalog(#[from] ChangeRefusal),
-    #[error("the members cannot be changed like this: {0:?}")]
+    #[error("the members cannot be changed like this: {0}")]
     Members(MemberRefusal),
     #[error("the new member cannot be removed again: {0}")]
     Removal(#[from] RemovalRefusal),
@@ -130,7 +130,7 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
     let is_copy = matches!(task, Task::Copy { .. });
     if is_copy && declared.get(&keyspace.name).is_some() {
         return Err(JobRefusal::NotReady(format!(
-            "keyspace {:?} exists, and a copy is a new keyspace: choose another name. `quorate job list` shows earlier copies",
+            "keyspace \"{}\" exists, and a copy is a new keyspace: choose another name. `quorate job list` shows earlier copies",
             keyspace.name
         )));
     } else if is_copy && keyspace.has_numbers() {
@@ -187,7 +187,7 @@ fn keyspaces_of_load(cluster: &Cluster<'_>, load: &Load) -> Result<Vec<String>, 
             let text = "--missing needs a keyspace with a leader: without one, another node may have the key already";
             return Err(JobRefusal::NotReady(text.to_owned()));
         } else if merge.mode == MergeMode::Import && wanted.read_only {
-            return Err(JobRefusal::NotReady(format!("keyspace {:?} is read-only", wanted.name)));
+            return Err(JobRefusal::NotReady(format!("keyspace \"{}\" is read-only", wanted.name)));
         }
     }
     let is_staged = load.into.as_ref().is_some_and(|(_, merge)| !may_switch(merge, &wanted));

@@ -62,7 +62,7 @@ pub fn describe_obstacle(cluster: &Cluster<'_>, obstacle: Obstacle) -> String {
                 .to_owned()
         }
         Obstacle::Refused(refusal) => {
-            format!("the lost nodes cannot be removed ({refusal:?}): follow {NEW_CLUSTER}")
+            format!("the lost nodes cannot be removed ({refusal}): follow {NEW_CLUSTER}")
         }
     }
 }

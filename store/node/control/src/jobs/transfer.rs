@@ -106,7 +106,7 @@ impl Runner for Transfer {
                 let source = context.cluster.serving(*from)?;
                 if source.splitting.is_some() {
                     context.note(format!(
-                        "waits until a split of keyspace {:?} is complete",
+                        "waits until a split of keyspace \"{}\" is complete",
                         source.name
                     ));
                     return Ok(());

@@ -137,7 +137,7 @@ async fn write(
 ) -> Result<Result<(), String>, RequestFailure> {
     let envelope = Envelope::by_node(command);
     let result = keyspace.execute_traced(envelope, RequestOptions::default()).await?;
-    Ok(result.outcome.map(drop).map_err(|refusal| format!("{refusal:?}")))
+    Ok(result.outcome.map(drop).map_err(|refusal| refusal.to_string()))
 }
 
 /// Runs until it is dropped.
@@ -231,6 +231,7 @@ async fn propose(node: &Handle, command: MemberCommand, notice: Option<Notice>) 
             tracing::info!(keyspace, new_shard = at, len_bytes, busy_permille, "splitting a shard");
         }
         Some(Notice::Job { id, phase, note }) => {
+            // tidy: allow(debug) a phase is one word
             tracing::info!(job = id, ?phase, note, "a job has taken a step");
         }
     }

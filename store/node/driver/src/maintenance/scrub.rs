@@ -207,7 +207,7 @@ impl Scrubber {
         };
         if let Some(need) = runtime.block_on(self.node.need_for(quorate_control::Disk::Quarantined))
         {
-            return tracing::info!(?need, "kept data that was set aside, because it may be needed");
+            return tracing::info!(%need, "kept data that was set aside, because it may be needed");
         }
 
         for path in paths {

@@ -64,7 +64,7 @@ pub enum ChangeError {
     BreaksLeaderboard { name: String, number: u16 },
     #[error("no keyspace was created, because {0}")]
     NoRoom(NoRoom),
-    #[error("the log refused the change: {0:?}")]
+    #[error("the log refused the change: {0}")]
     Log(Refusal),
 }
 
