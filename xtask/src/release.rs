@@ -179,3 +179,33 @@ fn empty(dir: PathBuf) -> Result<PathBuf, String> {
     fs::create_dir_all(&dir).map_err(failed)?;
     Ok(dir)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::process::Command;
+
+    /// dpkg asks about each file of the package below `/etc` that both sides have changed.
+    #[test]
+    fn an_upgrade_keeps_the_settings_without_a_question() {
+        assert!(!include_str!("../../cli/Cargo.toml").contains("\"etc/quorate"));
+
+        let root = tempfile::tempdir().unwrap();
+        let config = root.path().join("etc/quorate/quorate.toml");
+        let install = |packaged: &str| {
+            let share = root.path().join("usr/share/quorate");
+            fs::create_dir_all(&share).unwrap();
+            fs::write(share.join("quorate.toml"), packaged).unwrap();
+
+            let script = include_str!("../../packaging/debian/postinst");
+            let mut postinst = Command::new("sh");
+            postinst.args(["-c", script, "postinst", "configure"]).env("DPKG_ROOT", root.path());
+            assert!(postinst.status().unwrap().success());
+            fs::read_to_string(&config).unwrap()
+        };
+
+        assert_eq!(install("first"), "first");
+        fs::write(&config, "edited").unwrap();
+        assert_eq!(install("second"), "edited");
+    }
+}

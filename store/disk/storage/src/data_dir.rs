@@ -31,6 +31,9 @@ pub const SNAPSHOT_SOCKET: &str = "snapshot.sock";
 /// data.
 const FILES_OF_A_NEW_DIR: [&str; 5] =
     [LOCK_FILE, "identity.new", "lost+found", "fixtures", SNAPSHOT_SOCKET];
+/// An operator moves old data to a directory whose name starts like this. A data directory that is
+/// a mount point cannot be renamed, and no other disk may have room.
+const OLD_DATA_PREFIX: &str = ".old-";
 const LOG_DIR: &str = "log";
 const TABLES_DIR: &str = "tables";
 
@@ -75,9 +78,11 @@ impl DataDir {
                 {
                     return Err(DataDirError::IdentityLost { dir: data_dir.path });
                 }
-                if let Some(found) =
-                    names.into_iter().find(|name| !FILES_OF_A_NEW_DIR.contains(&name.as_str()))
-                {
+                let is_foreign = |name: &String| {
+                    !FILES_OF_A_NEW_DIR.contains(&name.as_str())
+                        && !name.starts_with(OLD_DATA_PREFIX)
+                };
+                if let Some(found) = names.into_iter().find(is_foreign) {
                     return Err(DataDirError::Foreign { dir: data_dir.path, found });
                 }
             }
@@ -264,7 +269,7 @@ fn foreign(dir: &Path, found: &str) -> String {
     if LATER_FILES.contains(&found) {
         format!(
             "the data directory {dir} has no file `{IDENTITY_FILE}`. If `quorate snapshot \
-             restore` was interrupted, delete the directory and restore again"
+             restore` was interrupted, delete its files, except `{OLD_DATA_PREFIX}*`, and restore again"
         )
     } else {
         format!(

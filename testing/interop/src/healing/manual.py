@@ -118,6 +118,20 @@ def a_new_disk():
     follow("disks: Find damage")
 
 
+def a_lost_majority():
+    """Root saves the last node. The data directories are mount points, as in all cases."""
+    three_machines()
+    until(lambda: sh("quorate redis set a kept"), 30)
+    works(hosts(1, 2, 3))
+    sh("for n in 2 3; do ssh root@10.0.0.$n 'systemctl stop quorate'; done")
+    save = "quorate snapshot save --all saved --data-dir /var/lib/quorate"
+    sh(f"ssh root@10.0.0.1 '{save}' || mv machines/10.0.0.1/root/saved.partial backup")
+    follow("snapshots: Restoring a cluster from `quorate init`")
+    works(hosts(1, 2, 3))
+    assert sh("quorate redis get a") == "kept\n"
+    sh("ls machines/10.0.0.1/var/lib/quorate/.old-*/identity")
+
+
 def founded_once():
     """The first node of a cluster that has grown gets an empty disk, while the others are down."""
     install = "scp -r quorate-cluster/n{0}/* root@10.0.0.{0}:/etc/quorate/; ssh root@10.0.0.{0} 'systemctl start quorate'"
@@ -183,7 +197,7 @@ sh(f"""ip link set lo up; ip route add local 10.0.0.0/16 dev lo
     cp -a /etc/. etc 2> /dev/null || true; mkdir -p etc/quorate etc/systemd/system; mount --bind etc /etc
     mount -t tmpfs none /var; mkdir -p /var/lib/quorate /var/backups""")
 os.environ.update(PATH=f"{TOP}/bin:{os.environ['PATH']}", BASH_ENV=f"{HERE}/machines.sh", UNIT=f"{ROOT}/packaging/debian/quorate.service", no_proxy="*")
-CASES = [production, on_a_node, a_single_node, growing_and_shrinking, another_machine, a_new_disk, founded_once, a_new_address, new_addresses, staging, certificates_and_secrets]
+CASES = [production, on_a_node, a_single_node, growing_and_shrinking, another_machine, a_new_disk, a_lost_majority, founded_once, a_new_address, new_addresses, staging, certificates_and_secrets]
 for case in [case for case in CASES if only in case.__name__]:
     (TOP / case.__name__ / "machines").mkdir(parents=True)
     os.chdir(TOP / case.__name__)

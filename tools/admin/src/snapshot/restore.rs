@@ -343,7 +343,10 @@ fn keyspace(name: Option<&str>) -> Result<Keyspace, Failure> {
 fn failure(dir: &Path, error: &RestoreError<Failure>) -> Failure {
     let advice = match error {
         RestoreError::HasData { .. } | RestoreError::DataDir(_) => String::new(),
-        _ => format!("; remove {} before you try again", dir.display()),
+        _ => format!(
+            "; delete the files in {}, except `.old-*`, before you try again",
+            dir.display()
+        ),
     };
     Failure::new(format!("{error}{advice}"))
 }
