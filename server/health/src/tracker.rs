@@ -140,7 +140,8 @@ impl Tracker {
         }
         let is_over = |old: &&Finding| {
             let is_cause = old.severity == Severity::Critical && old.kind != Kind::RequestsFail;
-            is_cause && !findings.iter().any(|new| is_same(old, new))
+            is_cause
+                && !findings.iter().any(|new| is_same(old, new) && new.severity == old.severity)
         };
         let repaired: Vec<String> =
             self.findings.iter().filter(is_over).flat_map(|old| old.affects.clone()).collect();
@@ -158,8 +159,7 @@ impl Tracker {
             }
         }
         let old = std::mem::replace(&mut self.findings, findings);
-        let ended =
-            old.into_iter().filter(|old| !self.findings.iter().any(|new| is_same(old, new)));
+        let ended = old.into_iter().filter(|old| !self.findings.iter().any(|new| lasts(old, new)));
         changes.extend(ended.map(Change::Ended));
         self.add_events(status.unix_s, &changes);
         status.onsets = self.onsets();
@@ -445,6 +445,11 @@ impl Tracker {
             requests_per_s: all * count / samples,
         })
     }
+}
+
+/// Whether `new` continues `old`. A problem has ended when only a note is left of it.
+fn lasts(old: &Finding, new: &Finding) -> bool {
+    is_same(old, new) && (new.severity > Severity::Note || old.severity == Severity::Note)
 }
 
 fn is_same(one: &Finding, other: &Finding) -> bool {

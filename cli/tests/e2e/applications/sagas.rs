@@ -268,10 +268,10 @@ fn replies_that_are_lost_or_unreadable_have_metrics_and_findings() {
     wait_for("GET /metrics", "\nquorate_sagas_lost_replies_total{keyspace=\"default\"} 1\n");
     command("XADD orders MAXLEN 0 * saga-id t1 payload {}");
     wait_for("GET /metrics", "\nquorate_sagas_lost_replies_total{keyspace=\"default\"} 2\n");
-    wait_for("GET /v1/health", "saga-replies-lost");
+    wait_for("GET /v1/health", "Replies for sagas were deleted");
 
     command("SET orders text");
-    wait_for("GET /v1/health", "saga-replies-unreadable");
+    wait_for("GET /v1/health", "with replies for sagas cannot be read");
     assert!(
         !send("GET /metrics", "")
             .contains("\nquorate_sagas_failed_reads_total{keyspace=\"default\"} 0\n")

@@ -59,10 +59,8 @@ async fn a_node_at_its_memory_limit_says_so_in_its_metrics() {
     let options = ServerOptions { memory: Memory::new(1), ..ServerOptions::default() };
     let front = serve_with(node.handle().clone(), options).await;
     let has_begun = |health: &Health| {
-        health
-            .findings
-            .iter()
-            .any(|finding| finding.kind == Kind::MemoryFull && finding.since_unix_s.is_some())
+        let mut full = health.findings.iter().filter(|finding| finding.kind == Kind::MemoryFull);
+        full.any(|finding| finding.severity.name() == "critical" && finding.since_unix_s.is_some())
     };
     until(front.address, "/v1/health", has_begun).await;
     let (_, metrics) = http_get(front.address, "/metrics").await;

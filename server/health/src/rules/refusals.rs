@@ -131,7 +131,9 @@ fn explains(
             is_noticed
         }
         // The node pauses.
-        (Kind::DiskFull, NoLeader | NodeFailed | Timeout) => is_here,
+        (Kind::DiskFull, NoLeader | NodeFailed | Timeout) => {
+            is_here && finding.severity == Severity::Critical
+        }
         (Kind::TooManyConnections, Connections) => is_noticed && is_here,
         (Kind::NodeFailed | Kind::NodeCutOff, _) if is_here => true,
         (Kind::ReplicaDiffers, NodeFailed | Timeout) => is_noticed,

@@ -239,7 +239,7 @@ fn behind(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Opti
         };
         let problem =
             format!("{name} is catching up with {}{source}: {received} received.", list(&lacking));
-        Finding::new(Kind::MemberCatchingUp, Severity::Note, problem).fix(
+        Finding::new(Kind::MemberLags, Severity::Note, problem).fix(
             "quorate status",
             format!("wait until {name} has caught up, before you stop another node"),
         )

@@ -69,7 +69,7 @@ fn disk_space(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Op
             };
             let forecast = forecast(status.disk.full_in_s);
             let problem = format!("The disk of {name} is {state}: {sizes}.{forecast}");
-            Finding::new(Kind::DiskAlmostFull, Severity::Warning, problem)
+            Finding::new(Kind::DiskFull, Severity::Warning, problem)
                 .impact("Below the reserve, it will pause, or its shards will refuse writes that add data.")
         }
     };
@@ -162,7 +162,7 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
     {
         let problem =
             format!("{name} is near the memory of its machine or container: {}.", usage(limit));
-        let finding = Finding::new(Kind::MemoryAlmostFull, Severity::Warning, problem)
+        let finding = Finding::new(Kind::MemoryFull, Severity::Warning, problem)
             .impact("At the limit, the operating system will kill the process.")
             .fix(
                 "free -h",
@@ -182,7 +182,7 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
     let problem = format!("{name} is {state} its memory limit: {}.{forecast}", usage(max));
     let impact =
         format!("At the limit, {name} will refuse writes that add data to {}.", list(&limited));
-    Some(raise(Finding::new(Kind::MemoryAlmostFull, Severity::Warning, problem).impact(impact)))
+    Some(raise(Finding::new(Kind::MemoryFull, Severity::Warning, problem).impact(impact)))
 }
 
 fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
@@ -214,7 +214,7 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
             .impact("Writes that add data get the error OOM. Reads and deletes succeed.")
     } else if !near.is_empty() {
         let problem = format!("{} is near {limit}.", keyspace.part(&near));
-        Finding::new(Kind::MemoryAlmostFull, Severity::Warning, problem)
+        Finding::new(Kind::MemoryFull, Severity::Warning, problem)
             .shards(near)
             .impact("At the limit, writes that add data will get the error OOM.")
     } else {
@@ -256,7 +256,7 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
     } else {
         let problem =
             format!("The keyspace {name} uses {} of its quota of {}.", bytes(used), bytes(near?));
-        Finding::new(Kind::QuotaAlmostUsed, Severity::Warning, problem)
+        Finding::new(Kind::QuotaUsed, Severity::Warning, problem)
             .impact("At the quota, writes that add data will be refused.")
     };
 

@@ -297,19 +297,22 @@ fn saga_replies(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
             cluster.statuses.iter().filter(|(_, status)| status.sagas.iter().any(is_affected));
         Some(list(affected.map(|(name, _)| name))).filter(|nodes| !nodes.is_empty())
     };
-    let log = "journalctl -u quorate --grep saga";
-    out.extend(nodes(|sagas| sagas.failed_reads >= FAILED_READS).map(|nodes| {
-        let problem =
-            format!("A topic or stream with replies for sagas cannot be read by {nodes}.");
-        Finding::new(Kind::SagaRepliesUnreadable, Severity::Warning, problem)
-            .impact("The steps that wait for these replies make no progress.")
-            .fix(log, format!("on {nodes}: shows the URL and the error"))
-    }));
-    out.extend(nodes(|sagas| sagas.lost_replies > 0).map(|nodes| {
-        let problem =
-            format!("Replies for sagas were deleted before {nodes} read them, or cannot be used.");
-        Finding::new(Kind::SagaRepliesLost, Severity::Warning, problem)
-            .impact("Their steps wait until the services reply again, or until their time is over.")
-            .fix(log, format!("on {nodes}: shows the topic or stream, or the saga and the reason"))
-    }));
+    let unreadable = nodes(|sagas| sagas.failed_reads >= FAILED_READS).map(|nodes| {
+        format!("A topic or stream with replies for sagas cannot be read by {nodes}.")
+    });
+    let lost = nodes(|sagas| sagas.lost_replies > 0).map(|nodes| {
+        format!("Replies for sagas were deleted before {nodes} read them, or cannot be used.")
+    });
+    let problems: Vec<String> = unreadable.into_iter().chain(lost).collect();
+    if problems.is_empty() {
+        return;
+    }
+
+    let finding = Finding::new(Kind::SagaRepliesMissing, Severity::Warning, problems.join(" "))
+        .impact("Their steps wait until a reply arrives, or until their time is over.")
+        .fix(
+            "journalctl -u quorate --grep saga",
+            "on these nodes: shows the topic or stream, or the saga, and the reason",
+        );
+    out.push(finding);
 }

@@ -67,7 +67,7 @@ const CASES: &[Case] = &[
     (crash_often, "warning node-crashes n2"),
     (swap_certificate, "warning certificate-wrong n2"),
     (killed_after_restart, "warning node-down n3"),
-    (just_restarted, "note member-catching-up n3 default"),
+    (just_restarted, "note member-lags n3 default"),
     (|world| world.statuses.truncate(1), ""),
     (|world| world.statuses.clear(), "critical node-down"),
     (
@@ -107,15 +107,15 @@ const CASES: &[Case] = &[
         |world| (world.cut(1, 2), world.node(1).rejoined_ms = Some(6_000)).0,
         "warning link-broken n1 n2",
     ),
-    (|world| world.node(2).disk.free_bytes = Some(GB + GB / 2), "warning disk-almost-full n2"),
-    (|world| world.node(2).keyspaces[0].tables_len_bytes = 600 * GB, "warning disk-almost-full n2"),
+    (|world| world.node(2).disk.free_bytes = Some(GB + GB / 2), "warning disk-full n2"),
+    (|world| world.node(2).keyspaces[0].tables_len_bytes = 600 * GB, "warning disk-full n2"),
     (|world| world.node(2).disk.free_bytes = Some(GB / 2), "critical disk-full n2"),
     (|world| world.node(2).disk.sync_us = 20_000, "note disk-slow n2"),
     (|world| world.node(2).disk.sync_us = 150_000, "warning disk-slow n2"),
     (|world| (world.node(2).disk.syncs, world.node(2).disk.sync_us) = (1, 900_000), ""),
     (|world| world.node(2).disk.syncing_ms = 2_500, "warning disk-slow n2"),
-    (|world| world.node(2).memory.max_bytes = Some(GB + 1), "warning memory-almost-full n2"),
-    (|world| world.node(2).memory.limit_bytes = Some(GB + 1), "warning memory-almost-full n2"),
+    (|world| world.node(2).memory.max_bytes = Some(GB + 1), "warning memory-full n2"),
+    (|world| world.node(2).memory.limit_bytes = Some(GB + 1), "warning memory-full n2"),
     (|world| world.node(2).memory.is_full = true, "critical memory-full n2"),
     (
         |world| {
@@ -124,7 +124,7 @@ const CASES: &[Case] = &[
         },
         "warning memory-unaccounted n2",
     ),
-    (|world| limit_players(world, 6_500), "warning memory-almost-full players"),
+    (|world| limit_players(world, 6_500), "warning memory-full players"),
     (|world| limit_players(world, 5_900), "critical memory-full players"),
     (
         |world| (limit_players(world, 6_500), world.refuse(1, 1, RefusalCause::Memory, 1, 1)).0,
@@ -135,13 +135,10 @@ const CASES: &[Case] = &[
             limit_players(world, 6_500);
             world.refuse(1, 1, RefusalCause::TrafficQuota, 1, 1);
         },
-        "warning memory-almost-full players; warning requests-fail n1 players",
+        "warning memory-full players; warning requests-fail n1 players",
     ),
     (full_cache, ""),
-    (
-        |world| world.node(3).keyspaces[0].live_len_bytes = GB - 1,
-        "warning quota-almost-used default",
-    ),
+    (|world| world.node(3).keyspaces[0].live_len_bytes = GB - 1, "warning quota-used default"),
     (
         |world| world.history(|history| history.has_space_alarm = true),
         "critical quota-used default",
@@ -153,7 +150,7 @@ const CASES: &[Case] = &[
     (|world| world.replica(2, 0).has_diverged = true, "critical replica-differs n2 default"),
     (|world| world.replica(2, 0).applied_index = 95, ""),
     (|world| world.replica(2, 0).applied_index = 50, "warning member-lags n2 default"),
-    (|world| catch_up(world, false), "note member-catching-up n2 default"),
+    (|world| catch_up(world, false), "note member-lags n2 default"),
     (|world| catch_up(world, true), "warning member-lags n2 default"),
     (|world| lose_leader(world, 1), ""),
     (|world| lose_leader(world, 4), "critical no-leader players"),
@@ -256,8 +253,8 @@ const CASES: &[Case] = &[
         "warning timers-late default",
     ),
     (|world| sagas(world).failed_reads = 2, ""),
-    (|world| sagas(world).failed_reads = 3, "warning saga-replies-unreadable"),
-    (|world| sagas(world).lost_replies = 1, "warning saga-replies-lost"),
+    (|world| sagas(world).failed_reads = 3, "warning saga-replies-missing"),
+    (|world| sagas(world).lost_replies = 1, "warning saga-replies-missing"),
     (|world| sagas(world).late = 1, "warning sagas-late shop"),
     (|world| sagas(world).late_instances = 1, "warning events-late shop"),
     (|world| sagas(world).needing_operator = 1, "warning sagas-need-operator shop"),
@@ -692,7 +689,7 @@ fn the_removal_of_a_leader_is_no_problem() {
     world.statuses.iter_mut().for_each(|status| drop(status.members.remove(1)));
     world.shards(1, 1).for_each(|shard| shard.moving_to = [3, 4, 5].map(name).into());
     world.node(4).keyspaces[1].shards[1].replica.as_mut().unwrap().applied_index = 0;
-    assert_eq!(world.findings(), "note member-catching-up n4 players");
+    assert_eq!(world.findings(), "note member-lags n4 players");
 }
 
 #[test]

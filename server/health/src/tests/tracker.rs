@@ -58,6 +58,26 @@ fn a_finding_keeps_its_start_and_ends_with_its_refusals() {
 }
 
 #[test]
+fn refusals_end_when_their_cause_is_only_a_warning() {
+    let mut node = Node::new();
+    node.status.disk.free_bytes = Some(0);
+    assert_eq!(node.run(20, refusing(RefusalCause::Disk)), "+critical disk-full n1");
+    node.status.disk.free_bytes = Some(node.status.disk.reserve_bytes + 1);
+    assert_eq!(node.run(1, |_| {}), "");
+}
+
+#[test]
+fn a_problem_ends_when_only_a_note_is_left() {
+    let mut node = Node::new();
+    node.status.disk.syncing_ms = 3_000;
+    assert_eq!(node.run(1, |_| {}), "+warning disk-slow n1");
+    node.status.disk.syncing_ms = 0;
+    let slow_syncs = |counters: &mut Counters| (counters.syncs, counters.sync_us) = (50, 1_000_000);
+    assert_eq!(node.run(1, slow_syncs), "-disk-slow");
+    assert_eq!(assess(&[node.status.clone()], &[]).findings.len(), 1);
+}
+
+#[test]
 fn unexplained_refusals_count_for_ten_seconds() {
     let mut node = Node::new();
     let changes = node.run(2, refusing(RefusalCause::Overloaded));
@@ -132,8 +152,8 @@ fn a_restarted_follower_catches_up_even_if_its_status_is_missing() {
     node.status.members[2].shut_down_ms = Some(0);
     assert_eq!(node.run(10, |_| {}), "+note node-restarting n3");
     node.status.members[2].shut_down_ms = None;
-    assert_eq!(node.run(19, |_| {}), "+note member-catching-up n3 default; -node-restarting");
-    assert_eq!(node.run(1, |_| {}), "+warning member-lags n3 default; -member-catching-up");
+    assert_eq!(node.run(19, |_| {}), "+note member-lags n3 default; -node-restarting");
+    assert_eq!(node.run(1, |_| {}), "+warning member-lags n3 default");
 }
 
 #[test]

@@ -553,6 +553,7 @@ async function showsFindings(browser, node) {
   const fill = (key) => fetch(`${node}/v1/keyspaces/small/commands`, { method: "POST", body: JSON.stringify(["SETRANGE", key, 1_000_000, "x"]) });
   ok((await fill("a")).ok);
   const refused = setInterval(() => fill("b").then((response) => response.text()), 500);
+  await page.waitForSelector(".finding.critical a[href$=memory-full]", WAIT);
   await shows(page, "findings", "Guide: memory-full");
   match(await page.$eval("#heading", ({ className }) => className), /bad/);
   ok(await page.$(".finding.critical .step code"));

@@ -95,7 +95,7 @@ def frozen(cluster, machine):
     machine.process.send_signal(signal.SIGCONT)
 
 
-@condition(finding="disk-full|node-failed|node-down")
+@condition(finding="disk-full: The disk of \\S+ is full|node-failed|node-down")
 def disk_full(cluster, machine):
     """Its disk has no free space."""
     # Unlike a large file, a smaller disk stays full when the node deletes something.

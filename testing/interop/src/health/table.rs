@@ -88,7 +88,7 @@ pub static FAULTS: &[Fault] = &[
         prepare: |nodes| nodes.separate_log(2).and_then(|()| nodes.lead_from_first()),
         cause: |nodes| nodes.leave_free_for_log(0).and_then(|()| nodes.put(20, 100_000)),
         findings: &["node-failed critical node=n3"],
-        related: &["disk-almost-full node=n3", "node-down node=n3"],
+        related: &["disk-full warning node=n3", "node-down node=n3"],
         repair: |nodes| {
             nodes.kill(&[2])?;
             nodes.leave_free_for_log(FREE_MIB)?;
@@ -162,7 +162,7 @@ pub static FAULTS: &[Fault] = &[
     Fault {
         name: "disk-almost-full",
         cause: |nodes| nodes.leave_free(1, 48),
-        findings: &["disk-almost-full warning node=n2"],
+        findings: &["disk-full warning node=n2"],
         repair: |nodes| nodes.leave_free(1, FREE_MIB),
         ..BASE
     },
@@ -188,7 +188,7 @@ pub static FAULTS: &[Fault] = &[
             let counted_bytes = status(nodes, 1)?.memory.counted_bytes();
             nodes.redis(1, &format!("CONFIG SET maxmemory {}", counted_bytes * 108 / 100))
         },
-        findings: &["memory-almost-full warning node=n2"],
+        findings: &["memory-full warning node=n2"],
         repair: |nodes| nodes.redis(1, "CONFIG SET maxmemory 0"),
         ..BASE
     },
@@ -212,7 +212,7 @@ pub static FAULTS: &[Fault] = &[
         },
         findings: &["memory-full critical keyspace=small"],
         // The repair can come before a node has seen the cause of the refused writes.
-        related: &["memory-almost-full keyspace=small", "requests-fail keyspace=small"],
+        related: &["memory-full warning keyspace=small", "requests-fail keyspace=small"],
         repair: |nodes| nodes.redis(0, "FLUSHDB"),
         ..BASE
     },
@@ -220,7 +220,7 @@ pub static FAULTS: &[Fault] = &[
         name: "quota-almost-used",
         setup: QUOTA,
         cause: |nodes| nodes.put(9, 100_000),
-        findings: &["quota-almost-used warning keyspace=default"],
+        findings: &["quota-used warning keyspace=default"],
         repair: delete_keys,
         ..BASE
     },
@@ -230,7 +230,7 @@ pub static FAULTS: &[Fault] = &[
         cause: |nodes| refused(nodes.put(30, 39_000), "database space exceeded"),
         findings: &["quota-used critical keyspace=default"],
         // The repair can come before a node has seen the cause of the refused write.
-        related: &["quota-almost-used keyspace=default", "requests-fail keyspace=default"],
+        related: &["quota-used warning keyspace=default", "requests-fail keyspace=default"],
         check: is_unhealthy,
         repair: delete_keys,
         ..BASE
@@ -280,7 +280,7 @@ pub static FAULTS: &[Fault] = &[
             throttle(2, Some("2mbit"))?;
             nodes.start(2)
         },
-        findings: &["member-catching-up note node=n3"],
+        findings: &["member-lags note node=n3"],
         // The throttle drops packets.
         related: &["link-lossy"],
         repair: |_| throttle(2, None),
@@ -364,7 +364,7 @@ pub static FAULTS: &[Fault] = &[
         setup: ONE,
         cause: block_expiry,
         findings: &["timers-late warning keyspace=default"],
-        related: &["disk-full node=n1"],
+        related: &["disk-full critical node=n1"],
         repair: |nodes| nodes.leave_free(0, FREE_MIB),
         ..BASE
     },
