@@ -4,8 +4,8 @@
 //! so a printed command failed on a protected cluster.
 //! **Idea:** only `quorate` talks to the cluster, and it finds its settings itself. Other programs
 //! only look at a machine, or manage its service.
-//! **Invariant:** a fix calls no other program. `tests/fixes.txt` lists the fixes, and a test of the
-//! binary parses them with its real command line.
+//! **Invariant:** a fix calls no other program. `tests/fixes.txt` lists the fixes, and a test of
+//! the binary parses them with its real command line.
 //!
 //! Source: ADR 89.
 

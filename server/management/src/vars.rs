@@ -16,7 +16,6 @@ pub(super) fn vars(server: &Server) -> String {
         "id": server.handle.node_id().to_string(),
         "term": status.term.0,
         "lead": leader,
-        // tidy: allow(debug) a role is one word
         "raftState": status.role.map(|role| format!("State{role:?}")),
         "commit": status.commit.0,
         "applied": server.default_keyspace().keyspace.local_view().applied().0.0,

@@ -220,16 +220,18 @@ impl Ports {
         addresses.map(url).collect()
     }
 
-    /// The ports with the settings of their front ends.
+    /// The ports with the settings of their front ends, and the socket in the data directory.
     pub(crate) fn fronts(
         self,
         tls: Option<&Acceptor>,
         options: &ServerOptions,
+        data: Option<&Path>,
     ) -> impl Iterator<Item = (ClientListener, ServerOptions)> {
-        self.0.into_iter().map(move |(listener, endpoint)| {
+        let ports = self.0.into_iter().map(move |(listener, endpoint)| {
             let tls = tls.filter(|_| endpoint.is_secure).cloned();
             (listener, ServerOptions { tls, port: endpoint.port, ..options.clone() })
-        })
+        });
+        ports.chain(data.and_then(|data| snapshot_front(data, options)))
     }
 }
 
@@ -237,10 +239,7 @@ impl Ports {
 ///
 /// `None` if that fails, which is logged: some file systems have no sockets, and a node works
 /// without this one.
-pub(crate) fn snapshot_front(
-    data: &Path,
-    options: &ServerOptions,
-) -> Option<(ClientListener, ServerOptions)> {
+fn snapshot_front(data: &Path, options: &ServerOptions) -> Option<(ClientListener, ServerOptions)> {
     let path = data.join(SNAPSHOT_SOCKET);
     // `--unix-socket-mode` does not apply, because this socket needs no login.
     let listener = UnixSocket::bind(&path, DEFAULT_SOCKET_MODE)

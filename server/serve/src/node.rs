@@ -2,7 +2,7 @@
 
 use crate::exposure::Exposure;
 use crate::limits::LimitArgs;
-use crate::listening::{Endpoints, ListenArgs, reachable, snapshot_front};
+use crate::listening::{Endpoints, ListenArgs, reachable};
 use crate::maintenance::MaintenanceArgs;
 use crate::open_files::OpenFiles;
 use crate::ready::{announce, notify_systemd, unless_paused};
@@ -348,8 +348,7 @@ impl Args {
         let sagas = start_sagas(&handle, callable_hosts(saga_hosts, &endpoints)?, saga_credentials);
         serving.sagas = Some(sagas.map_err(serving::no_sagas)?);
 
-        let for_snapshots = handle.data_dir().and_then(|data| snapshot_front(data, &serving));
-        let fronts = ports.fronts(tls.as_ref(), &serving).chain(for_snapshots);
+        let fronts = ports.fronts(tls.as_ref(), &serving, handle.data_dir());
         let fronts = fronts.map(|(listener, options)| (handle.clone(), listener, options));
         let (open, is_open) = watch::channel(false);
         let mut served = Served::start_when(is_open, fronts);

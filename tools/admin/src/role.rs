@@ -217,7 +217,8 @@ fn describe(permission: Option<&Permission>) -> [String; 2] {
         _ if range == Keys::prefix(permission.key.clone()) => format!("prefix {first}"),
         end => format!("from {first} before {}", text(end)),
     };
-    [permission.perm_type().as_str_name().to_lowercase(), keys]
+    // tidy: allow(debug) a type of permissions is one word
+    [format!("{:?}", permission.perm_type()).to_lowercase(), keys]
 }
 
 async fn show(client: &Client, names: Vec<String>, json: bool) -> Result<(), Failure> {

@@ -18,9 +18,10 @@ const FOR_TESTS: [&str; 4] = [
     "cli/src/commands/reference.rs",
     "cli/src/commands/rules.rs",
 ];
-/// Debug output only puts a text or a path in quotes, and gives a duration its unit.
+/// Debug output only puts a text or a path in quotes, and gives a duration its unit. A role is one
+/// word.
 const READABLE_NAMES: &str = "address addresses argument encoding endpoint given host keys keyspace \
-    levels limit max_staleness member mode name named only path player requested retention text \
+    levels limit max_staleness member mode name named only path player requested retention role text \
     timeout unknown url user value";
 /// The starts of the names of macros whose text is for developers.
 const FOR_DEVELOPERS: [&str; 5] = ["assert", "debug", "panic", "trace", "unreachable"];
@@ -45,7 +46,8 @@ fn check_file(file: &File) -> Vec<Violation> {
         let is_comment = text.lines().nth(line - 1).is_some_and(|l| l.trim().starts_with("//"));
         // Both versions have the code before a literal, unless it is in a test.
         let is_test = with_tests[..at].trim_end().len() != code[..at].trim_end().len();
-        let is_readable = READABLE_NAMES.split(' ').any(|readable| readable == name);
+        let is_readable = name.ends_with("_TIMEOUT")
+            || READABLE_NAMES.split(' ').any(|readable| readable == name);
 
         let is_exempt = is_comment || is_test || is_readable || is_for_developers(&code[..at]);
         if !is_exempt && !is_allowed(text, line, "debug") {
@@ -102,7 +104,7 @@ mod tests {
             (r#"format!("no keyspace {name:?}")"#, 0),
             (r#"assert!(f(x), "{}", format!("{state:?}")); f()?;"#, 0),
             ("#[cfg(test)]\nmod tests { fn a() { format!(\"{state:?}\"); } }", 0),
-            ("// tidy: allow(debug) it is a word\nformat!(\"{role:?}\")", 0),
+            ("// tidy: allow(debug) it is a word\nformat!(\"{phase:?}\")", 0),
             (r#"tracing::debug!(?state, "a"); tracing::info!(?path, "b")"#, 0),
             (r#"assert!(x); format!("refused: {refusal:?}")"#, 1),
             (r#"println!("{:#?}", state)"#, 1),

@@ -55,12 +55,21 @@ impl Args {
             return Ok(print_json(&json!({ "alarms": alarms }))?);
         }
         for alarm in &alarms {
-            println!("{}\tmember {:x}", alarm.alarm().as_str_name(), alarm.member_id);
+            println!("{}\tmember {:x}", name(alarm), alarm.member_id);
         }
         Ok(())
     }
 }
 
+/// The kind of an alarm, as etcd names it.
+fn name(alarm: &pb::AlarmMember) -> &'static str {
+    match alarm.alarm() {
+        pb::AlarmType::Nospace => "NOSPACE",
+        pb::AlarmType::Corrupt => "CORRUPT",
+        pb::AlarmType::None => "NONE",
+    }
+}
+
 fn as_json(alarm: &pb::AlarmMember) -> Value {
-    json!({ "kind": alarm.alarm().as_str_name(), "member_id": format!("{:x}", alarm.member_id) })
+    json!({ "kind": name(alarm), "member_id": format!("{:x}", alarm.member_id) })
 }

@@ -6,7 +6,7 @@
 use crate::failure::{Failure, audited_code};
 use quorate_driver::{AuditEvent, AuditKind, Handle, audit_name};
 use quorate_kv::{
-    Access, Alarm, AlarmCommand, AuthCommand, Command, KeyRange, Operation, TxnRequest,
+    Access, Alarm, AlarmCommand, AlarmKind, AuthCommand, Command, KeyRange, Operation, TxnRequest,
 };
 use quorate_membership::MemberCommand;
 use quorate_node::declaration::Audit;
@@ -162,7 +162,11 @@ fn of_alarm(change: &AlarmCommand) -> String {
         AlarmCommand::Disarm { alarm } => ("disarm", alarm),
         AlarmCommand::Clear => return "disarm NOSPACE".to_owned(),
     };
-    format!("{verb} {} of member {member}", crate::etcd::alarm::name(*kind))
+    let kind = match kind {
+        AlarmKind::NoSpace => "NOSPACE",
+        AlarmKind::Corrupt => "CORRUPT",
+    };
+    format!("{verb} {kind} of member {member}")
 }
 
 fn of_members(change: &MemberCommand) -> Vec<String> {

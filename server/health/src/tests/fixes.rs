@@ -3,7 +3,7 @@
 //! A test in `cli/src/commands/rules.rs` parses them with the real command line.
 
 use super::findings::worlds;
-use super::{PLAYERS, World};
+use super::{GB, PLAYERS, World};
 use std::collections::BTreeSet;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/fixes.txt");
@@ -22,9 +22,20 @@ fn after_a_loss(nodes: usize) -> World {
     world
 }
 
+/// The quota is almost used, although all history is compacted.
+fn full_of_leases() -> World {
+    let mut world = World::new(3, &[]);
+    world.history(|history| {
+        history.len_bytes = GB;
+        history.compacted_revision = history.revision;
+    });
+    world
+}
+
 #[test]
 fn the_list_of_fixes_is_complete() {
-    let worlds = worlds().map(|(world, _)| world).chain([3, 5].map(after_a_loss));
+    let worlds =
+        worlds().map(|(world, _)| world).chain([3, 5].map(after_a_loss)).chain([full_of_leases()]);
     let all: BTreeSet<String> = worlds.flat_map(|world| commands(&world)).collect();
     let text: String = all.into_iter().map(|command| command + "\n").collect();
 

@@ -155,7 +155,6 @@ fn with_leader(
         ),
     };
     let replica = || ReplicaStatus {
-        // tidy: allow(debug) a role is one word
         role: status.role.map(|role| format!("{role:?}").to_lowercase()).unwrap_or_default(),
         term: status.term.0,
         commit_index: status.commit.0,
