@@ -347,6 +347,9 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Refusal::EmptyKey => "the key is empty",
+            Refusal::NoPassword => "the user has no password",
+            Refusal::TooManyPasswords => "the user already has two passwords",
+            Refusal::NoOldPassword => "the user has only one password",
             Refusal::KeyNotFound => "the key does not exist",
             Refusal::ValueProvided => "the request both keeps and sets the value",
             Refusal::LeaseProvided => "the request both keeps and sets the lease",
