@@ -59,7 +59,7 @@ pub struct TrafficSummary {
     /// Including the failures.
     pub requests: u64,
     pub failures: u64,
-    /// Of the successful requests, except those that wait on purpose. Each is at most 25 % too high.
+    /// Of the successful requests, except those that wait on purpose. Up to 25 % too high.
     pub p50_us: Option<u64>,
     pub p99_us: Option<u64>,
 }

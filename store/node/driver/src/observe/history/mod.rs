@@ -2,9 +2,9 @@
 //!
 //! **Problem:** when an operator inspects a cluster, the interesting moment is usually over.
 //!
-//! **Idea:** each node writes a [`Sample`] per second into a bounded buffer, and one per minute into
-//! another. It sends nothing. Only while a client reads such a series does its node request the
-//! samples of the other members.
+//! **Idea:** each node writes a [`Sample`] per second into a bounded buffer, and one per minute
+//! into another. It sends nothing. Only while a client reads such a series does its node request
+//! the samples of the other members.
 //!
 //! **Invariant:** a series never exceeds [`OWN_LEN_MAX_BYTES`] and [`OTHERS_LEN_MAX_BYTES`].
 
