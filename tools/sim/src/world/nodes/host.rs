@@ -32,6 +32,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(400);
 const START_CRASH_CHANCE: u64 = 12;
 /// After a restart, a clock shows at most this.
 const CLOCK_BASE_MAX_NS: u64 = 100_000 * MS;
+/// Wall clocks with smaller skews would agree, if the members compared them.
+const AGREED_SKEW_MS: i64 = 500;
 
 pub struct Host {
     pub id: NodeId,
@@ -201,7 +203,8 @@ impl Host {
     pub fn wall_time(&mut self, env: &mut Environment) -> (WallTime, bool) {
         let own = self.wall_clock.unix(env.now());
         if !env.compares_clocks() {
-            return (own.into(), true);
+            let mut skews_ms = env.scenario.redis.iter().flat_map(|redis| &redis.skews_ms);
+            return (own.into(), skews_ms.all(|skew_ms| skew_ms.abs() < AGREED_SKEW_MS));
         }
 
         let local = self.clock.local(env.now());
