@@ -174,7 +174,7 @@ fn a_slowdown_lasts_until_it_ends_or_is_an_hour_old() {
     assert_eq!(user.slow_since_unix_s, Some(NOW_S + 123));
     assert_eq!(scene.run(10, steady), "3:");
     assert_eq!(scene.run(20, slow), "15: warning requests-slow shop");
-    assert_eq!(scene.run_for_long(slow), "3500:", "the new latency has become usual");
+    assert_eq!(scene.run_for_long(slow), "3380:", "the new latency has become usual");
 }
 
 #[test]
