@@ -132,10 +132,7 @@ impl ConnectionArgs {
     /// The settings of this machine, unless the command is meant for another cluster.
     fn client_file(&self) -> Option<&ClientFile> {
         // With other TLS options, any server could pass for the cluster, and get the password.
-        let has_own_tls = self.tls.options().is_some();
-        let is_for_local_cluster =
-            self.endpoints.is_empty() && !local_endpoints(Path::new(DATA_DIR)).is_empty();
-        if has_own_tls || is_for_local_cluster {
+        if self.tls.options().is_some() {
             return None;
         }
 
@@ -145,6 +142,13 @@ impl ConnectionArgs {
 
     fn read_client_file(&self) -> Option<ClientFile> {
         match std::fs::read_to_string(CLIENT_FILE) {
+            // A command for a drill must not reach production after the drill has stopped.
+            Ok(_) if self.endpoints.is_empty() && Path::new(DATA_DIR).is_dir() => {
+                eprintln!(
+                    "note: this directory has a local cluster in {DATA_DIR}, so {CLIENT_FILE} is not used"
+                );
+                None
+            }
             Ok(text) => ClientFile::parse(&text),
             Err(error) if error.kind() == ErrorKind::NotFound || !self.endpoints.is_empty() => None,
             Err(error) => {
@@ -199,6 +203,20 @@ impl ConnectionArgs {
         let is_open = |endpoint: &&str| TcpStream::connect(endpoint).is_ok();
         let usual = USUAL_ENDPOINTS.into_iter().find(is_open).unwrap_or(USUAL_ENDPOINTS[0]);
         vec![usual.to_owned()]
+    }
+
+    /// How to reach an address that a node has named. With options for TLS, a login never goes to
+    /// such an address in clear text, because any server could listen there.
+    #[must_use]
+    pub fn secured<'a>(&self, endpoint: &'a str) -> &'a str {
+        let is_given = self.endpoints.iter().any(|given| given == endpoint)
+            || self
+                .client_file()
+                .is_some_and(|file| file.endpoints.iter().any(|it| it == endpoint));
+        if is_given || self.tls_options().is_none() {
+            return endpoint;
+        }
+        endpoint.trim_start_matches("http://")
     }
 
     /// Whether an endpoint asks for TLS by its scheme.
@@ -297,6 +315,17 @@ mod tests {
                     QUORATE_CACERT=/ca.pem\nQUORATE_USER=root:secret\n";
         let file = ClientFile::parse(text).into();
         ConnectionArgs { file, ..ConnectionArgs::from_arg_matches(&matches).unwrap() }
+    }
+
+    #[test]
+    fn no_node_can_turn_off_tls() {
+        let member = "http://127.0.0.1:12379";
+        assert_eq!(on_a_node("").secured(member), "127.0.0.1:12379");
+        assert_eq!(on_a_node("--endpoints a:2 --cacert ca.pem").secured(member), "127.0.0.1:12379");
+
+        assert_eq!(on_a_node("--endpoints a:2").secured(member), member);
+        let given = on_a_node(&format!("--endpoints {member} --cacert ca.pem"));
+        assert_eq!(given.secured(member), member);
     }
 
     #[test]
