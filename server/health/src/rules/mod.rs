@@ -19,7 +19,7 @@ use crate::cluster::{Cluster, Member};
 use crate::finding::{Finding, Kind, Severity};
 use crate::health::NodeState;
 use crate::keyspace::{Keyspace, Shard};
-use crate::status::NodeStatus;
+use crate::status::{KeyspaceStatus, NodeStatus};
 pub use backups::restorable;
 pub use members::nobody_responds;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
@@ -84,21 +84,57 @@ fn recover_instead_of_replacing(
 
     finding.fix = other_fixes.trim_end().to_owned();
     match blocked.contains(&DEFAULT_KEYSPACE) && !cluster.has_majority() {
-        true => save_remaining_data(finding, cluster),
+        true => save_remaining_data(finding, cluster, keyspaces),
         false => recover_shards(finding, cluster),
     }
 }
 
-/// Adds the command that saves all data of a remaining node, for a new cluster.
-fn save_remaining_data(finding: Finding, cluster: &Cluster<'_>) -> Finding {
-    let Some((name, status)) = cluster.statuses.first() else { return finding };
-    finding.fix(
-        format!("quorate snapshot save --all saved --data-dir {}", data_dir(Some(status))),
-        format!(
-            "as root on {name}, if a majority has lost its disks; then follow \
-             docs/operating/members.md#recover-from-a-lost-majority"
-        ),
-    )
+/// Adds the commands that save the newest remaining data, for a new cluster.
+fn save_remaining_data(
+    mut finding: Finding,
+    cluster: &Cluster<'_>,
+    keyspaces: &[Keyspace<'_>],
+) -> Finding {
+    let mut unsaved: Vec<Vec<&str>> = keyspaces
+        .iter()
+        .flat_map(|keyspace| keyspace.shards.iter().map(|shard| newest_replicas(keyspace, shard)))
+        .filter(|nodes| !nodes.is_empty())
+        .collect();
+
+    // One node usually has the newest replica of each shard.
+    let mut reason = "if a majority has lost its disks; then follow \
+                      docs/operating/members.md#recover-from-a-lost-majority";
+    loop {
+        let shards_of = |name: &str| unsaved.iter().filter(|nodes| nodes.contains(&name)).count();
+        let best = cluster.statuses.iter().rev().max_by_key(|(name, _)| shards_of(name));
+        let Some(&(name, status)) = best else { return finding };
+
+        finding = finding.fix(
+            format!("quorate snapshot save --all saved --data-dir {}", data_dir(Some(status))),
+            format!("as root on {name}, {reason}"),
+        );
+        unsaved.retain(|nodes| !nodes.contains(&name));
+        if unsaved.is_empty() {
+            return finding;
+        }
+        reason = "too: it has newer writes of some shards";
+    }
+}
+
+/// The nodes that have applied most of the log of a shard.
+fn newest_replicas<'a>(keyspace: &Keyspace<'a>, shard: &Shard<'_>) -> Vec<&'a str> {
+    let applied = |report: &KeyspaceStatus| {
+        let same = report.shards.iter().find(|other| other.number == shard.number)?;
+        Some(same.replica.as_ref()?.applied_index)
+    };
+    let newest = keyspace.reports.iter().filter_map(|(_, report)| applied(report)).max();
+    let has_newest = |report| newest.is_some() && applied(report) == newest;
+    keyspace
+        .reports
+        .iter()
+        .filter(|(_, report)| has_newest(report))
+        .map(|(node, _)| *node)
+        .collect()
 }
 
 /// Adds the command that lets shards continue without the members that are missing.

@@ -56,3 +56,24 @@ fn the_advice_after_a_loss_has_no_placeholders() {
         assert!(commands.iter().any(|command| command == expect), "{commands:?}");
     }
 }
+
+#[test]
+fn the_advice_after_a_lost_majority_saves_the_newest_replicas() {
+    let saved_nodes = |newer_keyspaces: usize| {
+        let mut world = World::new(5, &[PLAYERS]);
+        for keyspace in world.node(2).keyspaces.iter_mut().take(newer_keyspaces) {
+            let replicas = keyspace.shards.iter_mut().filter_map(|shard| shard.replica.as_mut());
+            replicas.for_each(|replica| replica.applied_index += 20);
+        }
+        [3, 4, 5].into_iter().for_each(|node| world.kill(node, 9));
+
+        let health = world.health();
+        let lines = health.with_effects().flat_map(|finding| finding.fix.lines());
+        let nodes =
+            lines.filter_map(|line| Some(line.split_once("as root on ")?.1[..2].to_owned()));
+        Vec::from_iter(nodes.collect::<BTreeSet<String>>())
+    };
+
+    assert_eq!(saved_nodes(0), ["n1"]);
+    assert_eq!(saved_nodes(usize::MAX), ["n2"]);
+}

@@ -120,8 +120,8 @@ impl Args {
         self.print(&saved)?;
         if let Some(missing) = missing(&saved) {
             return Err(Failure::new(format!(
-                "some shards are unavailable, so {} lacks {missing}. If another node has replicas of them, \
-                 save these, too, with only its address in --endpoints. `quorate status` shows what to do",
+                "some shards are unavailable, so {} lacks {missing}. Another node can have newer replicas of \
+                 them: `quorate status` names the nodes to save. Run this command on each, with --data-dir",
                 self.destination(true).display()
             )));
         }
