@@ -142,15 +142,15 @@ impl ConnectionArgs {
 
     fn read_client_file(&self) -> Option<ClientFile> {
         match std::fs::read_to_string(CLIENT_FILE) {
+            Err(error) if error.kind() == ErrorKind::NotFound || !self.endpoints.is_empty() => None,
             // A command for a drill must not reach production after the drill has stopped.
-            Ok(_) if self.endpoints.is_empty() && Path::new(DATA_DIR).is_dir() => {
+            _ if self.endpoints.is_empty() && Path::new(DATA_DIR).is_dir() => {
                 eprintln!(
                     "note: this directory has a local cluster in {DATA_DIR}, so {CLIENT_FILE} is not used"
                 );
                 None
             }
             Ok(text) => ClientFile::parse(&text),
-            Err(error) if error.kind() == ErrorKind::NotFound || !self.endpoints.is_empty() => None,
             Err(error) => {
                 eprintln!(
                     "warning: cannot read {CLIENT_FILE}: {error}; run this command as root, or use --endpoints"
