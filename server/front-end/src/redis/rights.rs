@@ -7,6 +7,7 @@ use super::databases::Databases;
 use crate::access::{Principal, is_login_valid};
 use quorate_driver::Keyspace;
 use quorate_kv::{Auth, User};
+use quorate_node::declaration;
 use quorate_redis_data::{Command, Denial, Rights};
 use quorate_redis_server::{Acl, CommandFailure, Homes, Login};
 use quorate_types::RequestFailure;
@@ -42,13 +43,17 @@ pub(super) fn is_of_tenant(auth: &Auth, keyspace: &str) -> bool {
     auth.users().any(|(_, user)| user.is_tenant() && user.homes.contains(keyspace))
 }
 
+/// Whether a keyspace has a database number, and is no tenant's.
+pub(super) fn is_open(auth: &Auth, keyspace: &declaration::Keyspace) -> bool {
+    keyspace.has_numbers() && !is_of_tenant(auth, &keyspace.name)
+}
+
 /// Whether the patterns of a user count in the keyspace at this position: in its home, or without
-/// one, in each keyspace with a database number that is no tenant's.
+/// one, in each open keyspace.
 pub(super) fn is_own(auth: &Auth, user: &User, databases: &Databases, index: usize) -> bool {
     let keyspace = &databases.keyspaces[index];
-    let is_open =
-        || databases.declared[index].has_numbers() && !is_of_tenant(auth, keyspace.name());
-    user.has_home(databases.scope(keyspace)) || user.homes.is_empty() && is_open()
+    user.has_home(databases.scope(keyspace))
+        || user.homes.is_empty() && is_open(auth, &databases.declared[index])
 }
 
 impl Access {

@@ -71,6 +71,10 @@ async fn patterns_count_in_each_numbered_database_that_is_no_tenants() {
             app.check("CONFIG SET notify-keyspace-events Egx", expect);
         }
 
+        app.check("KEYSPACE shop", "NOPERM");
+        app.check("KEYSPACE pages", "OK");
+        app.check("GET a", "1");
+
         // A role stays in its keyspace.
         root.check("ACL SETUSER ann >next", "OK");
         let mut ann = Redis::log_in(address, "ann", "next");
@@ -133,6 +137,20 @@ async fn the_users_of_a_redis_server_load_with_their_hashes() {
         root.check(&format!("ACL SETUSER old !{HASH}"), "OK");
         next.check("AUTH old abc", "WRONGPASS");
         next.check("SET a 2", "OK");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_removed_password_stops_working_however_often_it_is_stored() {
+    with_root(|address, mut root| {
+        // This user has a hash of etcd's kind, which cannot be compared with a SHA-256 hash.
+        let hash_of_pw = "30c952fab122c3f9759f02a6d95c3758b246b4fee239957b2d4fee46e26170c4";
+        root.check(&format!("ACL SETUSER tenant #{hash_of_pw}"), "OK");
+        root.check(&format!("ACL SETUSER tenant !{hash_of_pw}"), "remove it with `<password`");
+
+        root.check("ACL SETUSER tenant <pw >next", "OK");
+        Redis::log_in(address, "tenant", "next").check("AUTH tenant pw", "WRONGPASS");
     })
     .await;
 }

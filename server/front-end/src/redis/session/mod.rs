@@ -8,7 +8,7 @@ mod users;
 use super::Inner;
 use super::databases::Databases;
 use super::own_shards::own_shards;
-use super::rights::{Access, is_own};
+use super::rights::{Access, is_open, is_own};
 use super::seen::SeenKeyspaces;
 use super::summary::{Label, RequestSummary};
 use crate::access;
@@ -562,7 +562,15 @@ impl Session for RedisSession {
             access::scope(handle, keyspace),
             &[Need::Admitted],
         );
-        permitted.map_err(|_| CommandFailure::KeyspaceNotPermitted)?;
+        // The patterns of a user without a home reach a keyspace by its number and by its name.
+        let has_patterns = |user: &User| user.homes.is_empty() && !user.acl.is_empty();
+        let is_reached = || {
+            self.access.principal.user(users.auth()).is_some_and(has_patterns)
+                && handle.declarations().get(keyspace).is_some_and(|it| is_open(users.auth(), it))
+        };
+        if permitted.is_err() && !is_reached() {
+            return Err(CommandFailure::KeyspaceNotPermitted);
+        }
 
         if handle.find_keyspace(keyspace).await?.is_none_or(|found| found.data() != Data::Redis) {
             return Err(RequestFailure::NoKeyspace.into());

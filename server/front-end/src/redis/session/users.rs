@@ -240,10 +240,7 @@ impl RedisSession {
                     wants_no_password = false;
                 }
                 _ if rule.starts_with(['<', '!']) => {
-                    let found = self.find_hash(name, &Secret::parse(rule)?, &hashes).await?;
-                    let hash = found
-                        .ok_or_else(|| refused(rule, "the user does not have this password"))?;
-                    hashes.retain(|other| *other != hash);
+                    self.remove_password(name, rule, &mut hashes).await?;
                 }
                 _ => acl.apply(rule).map_err(|why| refused(rule, why))?,
             }
@@ -285,6 +282,33 @@ impl RedisSession {
         let address = self.access.principal.address;
         let hash = self.store.passwords.hash(secret.sha256, address, PASSWORD_TIMEOUT).await;
         hashes.push(password_hash::wrap(&hash.map_err(|status| refused(rule, status.message()))?));
+        Ok(())
+    }
+
+    /// Removes the password of a rule from `hashes`. Afterward, none of them accepts it.
+    async fn remove_password(
+        &mut self,
+        user: &str,
+        rule: &str,
+        hashes: &mut Vec<Bytes>,
+    ) -> Result<(), Reply> {
+        let secret = Secret::parse(rule)?;
+        let is_comparable = |hash: &Bytes| password_hash::inner(hash).is_some();
+        if secret.text.is_none() && !hashes.iter().all(is_comparable) {
+            return Err(refused(
+                rule,
+                "a password from `quorate user` cannot be compared with a hash: remove it with `<password`",
+            ));
+        }
+
+        // Each hash has its own salt, so both can stand for the same password.
+        let count = hashes.len();
+        while let Some(hash) = self.find_hash(user, &secret, hashes).await? {
+            hashes.retain(|other| *other != hash);
+        }
+        if hashes.len() == count {
+            return Err(refused(rule, "the user does not have this password"));
+        }
         Ok(())
     }
 

@@ -156,7 +156,8 @@ impl AuthChange<'_> {
 
     fn user_change_password(&mut self, name: &str, password_hash: &Bytes) -> Result<(), Refusal> {
         let user = self.auth.user(name).ok_or(Refusal::UserNotFound)?.clone();
-        let has_password = !user.password_hashes.is_empty();
+        // As in etcd, a user of certificates gets none. Rules of Redis only reset a password.
+        let has_password = !user.password_hashes.is_empty() || !user.acl.is_empty();
         let password_hashes = has_password.then(|| password_hash.clone()).into_iter().collect();
         let since = self.move_auth_revision();
         self.set_user(name, Some(User { password_hashes, since, ..user }));
