@@ -135,8 +135,8 @@ impl Failure {
             cause: cause.into(),
             // A script is not undone when it fails.
             effect: if is_of_script { Effect::Unknown } else { Effect::None },
-            // Clients load a script, or create a group, only after these errors.
-            is_result: matches!(code, Some(ReplyCode::NoScript | ReplyCode::BusyGroup)),
+            // Clients find out with this error that their group exists.
+            is_result: code == Some(ReplyCode::BusyGroup),
             keys: Vec::new(),
             quote,
             audit_text: audited_code(code).into(),

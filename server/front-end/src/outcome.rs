@@ -21,7 +21,7 @@ use crate::access::Principal;
 use crate::failure::{Cause, Failure};
 use quorate_driver::{
     AuditEvent, AuditKind, CLIENT_SAMPLED_ONE_IN, Handle, Keyspace, UserMeter, audit_name,
-    is_error_counted,
+    is_counted, is_error_counted,
 };
 use quorate_node::RefusalCause;
 use quorate_tls::{ClientAddress, HandshakeError};
@@ -107,6 +107,31 @@ pub(crate) fn record(request: Request<'_>, outcome: Outcome<'_>) {
     }
 }
 
+/// Counts a command that uses no data, such as `PUBLISH` or `INFO`, only for its user. The errors of
+/// the cluster are left out, because they are recorded where they occur.
+pub(crate) fn record_without_data(
+    handle: &Handle,
+    meter: &UserMeter,
+    command: &str,
+    failure: Option<&Failure>,
+) {
+    if !is_counted() {
+        return;
+    }
+
+    match failure {
+        None => {
+            meter.succeeded(None, 1);
+            handle.default_keyspace().count_without_data();
+        }
+        Some(failure) if failure.cause.for_health() == RefusalCause::Client => {
+            meter.failed(RefusalCause::Client, command, &failure.quote);
+            handle.default_keyspace().count_rejection(RefusalCause::Client);
+        }
+        Some(_) => {}
+    }
+}
+
 /// Records a connection that was closed at once, because too many are open.
 pub(crate) fn record_refused_connection(handle: &Handle, keyspace: &Keyspace, quote: &'static str) {
     record_connection(handle, None, keyspace, &Failure::refused(RefusalCause::Connections, quote));
@@ -176,8 +201,8 @@ fn is_logged(count: u64) -> bool {
     count.is_power_of_two()
 }
 
-/// Why a request has failed, as its user sees it. `None` if it is no request for data, so that its
-/// success would not count either.
+/// Why a request has failed, as its user sees it. `None` if it is no request for data: then
+/// [`record_without_data`] counts it, or its success would not count either.
 fn cause_for_user(request: Request<'_>, failure: &Failure) -> Option<RefusalCause> {
     let is_anonymous = request.principal.and_then(Principal::name).is_none();
     match failure.cause {

@@ -92,7 +92,7 @@ pub struct UserStatus {
     /// `None` for the clients without a login. A wrong password counts for the user that it names.
     pub name: Option<String>,
     pub last_minute: Traffic,
-    /// The last hour, without the seconds in which the user was slow.
+    /// The last hour, without the seconds in which the user was slow or failing.
     pub usual: Traffic,
     /// The number of its recent successful requests.
     pub succeeded: u64,
@@ -115,6 +115,9 @@ pub struct Traffic {
     pub latencies: Latencies,
 }
 
+/// Fewer requests say nothing about what is usual.
+pub(crate) const USUAL_REQUESTS_MIN: u64 = 20;
+
 impl Traffic {
     /// Adds the period that follows.
     pub(crate) fn append(&mut self, next: &Traffic) {
@@ -122,6 +125,13 @@ impl Traffic {
         self.requests += next.requests;
         self.failures += next.failures;
         self.latencies.merge(&next.latencies);
+    }
+
+    /// Whether at least a fifth of its requests fail, and twice as many as usual. False while too
+    /// little is known of that.
+    pub(crate) fn fails_more_than(&self, usual: &Traffic) -> bool {
+        let percent = |traffic: &Traffic| traffic.failures * 100 / traffic.requests.max(1);
+        usual.requests >= USUAL_REQUESTS_MIN && percent(self) >= (2 * percent(usual)).max(20)
     }
 
     /// The sum of periods that end at the same time.

@@ -102,7 +102,7 @@ impl<'a> User<'a> {
         all
     }
 
-    /// The errors that make most of its requests fail.
+    /// The errors that make most of its requests fail, or many more than usual.
     pub fn outage(&self) -> Option<Errors<'a>> {
         if self.is_stranger {
             return None;
@@ -111,8 +111,11 @@ impl<'a> User<'a> {
         let is_silent = self.silent_s().is_some();
         let mut own = self.errors();
         own.retain(|errors| is_silent || !errors.cause.is_before_login());
-        let failed: u64 = own.iter().map(|errors| errors.recent).sum();
-        own.into_iter().next().filter(|_| failed > self.succeeded())
+        let failures: u64 = own.iter().map(|errors| errors.recent).sum();
+        let recent =
+            Traffic { requests: failures + self.succeeded(), failures, ..Traffic::default() };
+        let is_failing = failures > self.succeeded() || recent.fails_more_than(&self.usual());
+        own.into_iter().next().filter(|_| is_failing)
     }
 
     /// The node on which it is slowest, if it has been slow for a while.

@@ -2,25 +2,27 @@
 //!
 //! **Problem:** no fixed limit says whether 40 ms or a silent minute is normal for an application.
 //!
-//! **Idea:** each user is compared with its own last hour. Seconds in which it is slow do not
-//! become a part of that hour, so a slowdown counts until the hour has nothing else.
+//! **Idea:** each user is compared with its own last hour. Seconds in which it is slow or
+//! failing do not become a part of that hour, so these count until the hour has nothing else.
 //!
 //! **Invariant:** it keeps at most [`USERS_MAX`] users, each with a minute of seconds and an hour
 //! of steps.
 
-use crate::status::{ErrorSeries, RefusalCause, Silence, Slowdown, Traffic, UserStatus};
+use crate::status::{
+    ErrorSeries, RefusalCause, Silence, Slowdown, Traffic, USUAL_REQUESTS_MIN, UserStatus,
+};
 use quorate_node::Latencies;
 use std::collections::{BTreeMap, VecDeque};
 
 const USERS_MAX: usize = 1000;
 const MINUTE_S: u64 = 60;
-/// The period of "recent". A series of errors ends after such a pause.
+/// The period of "recent". A series of errors ends after such a pause, if a request has succeeded
+/// since its start. Otherwise, its client may only wait longer between its attempts.
 const RECENT_S: u64 = 10;
+const BACKOFF_S: u64 = MINUTE_S;
 /// The usual requests are those of this period. They are forgotten step by step.
 const USUAL_S: u64 = 3600;
 const STEP_S: u64 = 300;
-/// Fewer requests say nothing about the usual latency.
-const USUAL_REQUESTS_MIN: u64 = 20;
 
 /// The present latency is this percentile of this period. A client that waits for each response
 /// sends few requests while they are slow, so the median would hide them.
@@ -33,6 +35,8 @@ const SLOW_INCREASE_US: u64 = 50_000;
 /// below this latency.
 const BURST_FACTOR: u64 = 3;
 const BURST_LATENCY_US: u64 = 1_000_000;
+/// A user is stalled if half of its waiting time is in requests that take this much longer.
+const STALL_US: u64 = 500_000;
 /// A slowdown ends if no request confirms it for this long.
 const SLOWDOWN_KEPT_S: u64 = 15;
 
@@ -45,6 +49,8 @@ pub struct UserCounters {
     pub latencies: Latencies,
     /// For each cause: the number of errors, and one of them.
     pub errors: BTreeMap<RefusalCause, (u64, String)>,
+    /// Whether it has received a message of a stream or a subscription.
+    pub has_messages: bool,
 }
 
 #[derive(Default)]
@@ -124,9 +130,9 @@ impl UserHistories {
 
 impl UserHistory {
     fn add(&mut self, now_s: u64, counters: UserCounters) {
-        let UserCounters { succeeded, latencies, errors, .. } = counters;
+        let UserCounters { succeeded, latencies, errors, has_messages, .. } = counters;
         self.last_request_s = now_s;
-        if succeeded > 0 {
+        if succeeded > 0 || has_messages {
             let pause_s = self.last_success_s.replace(now_s).map_or(0, |last_s| now_s - last_s);
             let step = self.step(now_s);
             step.longest_pause_s = step.longest_pause_s.max(pause_s);
@@ -149,7 +155,10 @@ impl UserHistory {
     fn forget(&mut self, now_s: u64) {
         self.seconds.retain(|second| second.at_s + MINUTE_S > now_s);
         self.steps.retain(|step| step.from_s + USUAL_S > now_s);
-        self.errors.retain(|_, errors| errors.last_s + RECENT_S > now_s);
+        self.errors.retain(|_, errors| {
+            let has_recovered = self.last_success_s.is_some_and(|at_s| at_s > errors.first_s);
+            errors.last_s + if has_recovered { RECENT_S } else { BACKOFF_S } > now_s
+        });
         self.slow.take_if(|slow| slow.last_s + SLOWDOWN_KEPT_S < now_s);
     }
 
@@ -172,14 +181,20 @@ impl UserHistory {
         self.slow = Some(Slow { first_s, last_s: now_s, requests, latency_us, usual_us });
     }
 
-    /// Adds the seconds that are no longer present to the usual ones, unless the user is slow.
+    /// Adds the seconds that are no longer present to the usual ones, unless the user is slow or
+    /// failing.
     fn learn(&mut self, now_s: u64) {
         let from_s = self.judged_s;
         self.judged_s = from_s.max(now_s.saturating_sub(PRESENT_S));
-        if self.slow.is_none() {
+        if self.slow.is_none() && !self.is_failing(now_s) {
             let judged = self.between(from_s, self.judged_s);
             self.step(now_s).traffic.append(&judged);
         }
+    }
+
+    fn is_failing(&self, now_s: u64) -> bool {
+        let present = || self.last(PRESENT_S, now_s);
+        !self.errors.is_empty() && present().fails_more_than(&self.usual())
     }
 
     /// The step that is being filled.
@@ -222,8 +237,9 @@ impl UserHistory {
             cause,
             error: errors.text.clone(),
             requests: errors.requests,
+            // The period grows until it includes the last error.
             recent: self
-                .within(RECENT_S, now_s)
+                .within(RECENT_S + since(errors.last_s) / RECENT_S * RECENT_S, now_s)
                 .filter_map(|second| second.errors.get(&cause))
                 .sum(),
             began_s_ago: since(errors.first_s),
@@ -259,13 +275,18 @@ fn slowdown(present: &Traffic, usual: &Traffic) -> Option<(u64, u64)> {
     if usual.latencies.count() < USUAL_REQUESTS_MIN {
         return None;
     }
-    let latency_us = present.latencies.percentile_us(PRESENT_PERCENTILE)?;
-    let usual_us = usual.latencies.percentile_us(PRESENT_PERCENTILE)?;
 
     // Failures do not count, because a stranger can cause them.
     let is_burst = present.latencies.count() * usual.period_s
         > BURST_FACTOR * usual.latencies.count() * present.period_s;
     let increase_us = if is_burst { BURST_LATENCY_US } else { SLOW_INCREASE_US };
-    let is_slow = latency_us >= (SLOW_FACTOR * usual_us).max(usual_us + increase_us);
-    is_slow.then_some((latency_us, usual_us))
+    let compare = |measure: fn(&Latencies) -> Option<u64>, increase_us: u64| {
+        let (latency_us, usual_us) = (measure(&present.latencies)?, measure(&usual.latencies)?);
+        let is_slow = latency_us >= (SLOW_FACTOR * usual_us).max(usual_us + increase_us);
+        is_slow.then_some((latency_us, usual_us))
+    };
+
+    // A stall delays only one request of a client that waits for it, so no percentile shows it.
+    compare(|latencies| latencies.percentile_us(PRESENT_PERCENTILE), increase_us)
+        .or_else(|| compare(Latencies::median_by_time_us, increase_us.max(STALL_US)))
 }

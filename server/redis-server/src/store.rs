@@ -251,8 +251,11 @@ pub trait Session: Send + 'static {
     /// The connection is refused, because its user has its share of the connections.
     fn on_too_many_connections(&self) {}
 
-    /// Records a command in the audit log, if it belongs there. [`Session::execute`] records data
-    /// commands itself.
+    /// The client gets published messages.
+    fn on_messages(&self) {}
+
+    /// Counts a command, and records it in the audit log if it belongs there. [`Session::execute`]
+    /// records data commands itself.
     fn audit(&self, _name: &str, _database: u16, _arguments: &[Bytes], _reply: Option<&Reply>) {}
 
     /// Whether the user may receive the messages of a topic.

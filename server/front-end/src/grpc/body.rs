@@ -7,7 +7,7 @@ use crate::observe::request_trace::RequestTrace;
 use crate::outcome::{self, Outcome, Request};
 use http::{HeaderMap, HeaderValue};
 use http_body::{Frame, SizeHint};
-use quorate_driver::{Handle, Keyspace};
+use quorate_driver::{Handle, Keyspace, UserMeter};
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -56,6 +56,8 @@ pub struct Handled {
     _open: Open,
     /// The node and the keyspace of a stream.
     stream: Option<(Handle, Keyspace)>,
+    /// That of the user of a stream.
+    meter: Option<Arc<UserMeter>>,
 }
 
 impl Handled {
@@ -69,6 +71,7 @@ impl Handled {
             trace: None,
             _open: open,
             stream: None,
+            meter: None,
         }
     }
 
@@ -78,7 +81,13 @@ impl Handled {
         self
     }
 
-    pub(crate) fn within(mut self, handle: &Handle, keyspace: Option<Keyspace>) -> Self {
+    pub(crate) fn within(
+        mut self,
+        handle: &Handle,
+        keyspace: Option<Keyspace>,
+        user: Option<&str>,
+    ) -> Self {
+        self.meter = keyspace.is_some().then(|| handle.meters().users.of(user));
         self.stream = keyspace.map(|keyspace| (handle.clone(), keyspace));
         self
     }
@@ -104,6 +113,9 @@ impl Handled {
 
     pub fn sent(&self, len_bytes: usize) {
         self.counters.sent(len_bytes);
+        if let Some(meter) = &self.meter {
+            meter.sent_message();
+        }
     }
 }
 

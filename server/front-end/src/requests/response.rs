@@ -215,7 +215,11 @@ where
 
     match response.await {
         Ok(streamed) => {
-            let handled = handled.within(&server.handle, exchange.keyspace.clone());
+            let handled = handled.within(
+                &server.handle,
+                exchange.keyspace.clone(),
+                exchange.principal.name(),
+            );
             exchange.succeeded(0);
             respond(streamed.into_body(handled), None)
         }

@@ -24,7 +24,12 @@ const SHOW_LOGINS: &str = "quorate audit --kind refusal --limit 20";
 
 pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) {
     let users = User::all(cluster);
-    let problems = out.iter().filter(|finding| finding.severity > Severity::Note);
+    // Findings about a saga or a backup, for example, delay no request.
+    let may_be_cause = |finding: &&Finding| {
+        let is_noticed = !finding.affects.is_empty() || finding.subject.node.is_some();
+        finding.severity > Severity::Note && is_noticed
+    };
+    let problems = out.iter().filter(may_be_cause);
     let problems: Vec<String> =
         problems.take(CAUSES_MAX).map(|finding| finding.problem.clone()).collect();
 

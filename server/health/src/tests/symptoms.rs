@@ -149,18 +149,51 @@ fn a_stranger_raises_no_alarm_while_the_user_succeeds() {
 }
 
 #[test]
-fn errors_of_a_user_are_a_warning_only_if_most_requests_fail() {
+fn errors_of_a_user_are_a_warning_if_a_fifth_of_its_requests_begin_to_fail() {
     let with_errors = |succeeded| {
         let errors = failing(None, RefusalCause::Client).errors;
         move |_| {
             vec![(1, UserCounters { errors: errors.clone(), ..succeeding("shop", succeeded, 4) })]
         }
     };
-    assert_eq!(Scene::new().run(60, with_errors(10)), "8: note requests-fail shop");
+    assert_eq!(Scene::new().run(60, with_errors(50)), "8: note requests-fail shop");
+    assert_eq!(Scene::new().run(300, with_errors(10)), "8: warning requests-fail shop");
     assert_eq!(Scene::new().run(60, with_errors(0)), "8: warning requests-fail shop");
 
     let mut scene = Scene::new();
     assert_eq!(scene.run(3, with_errors(0)) + &scene.run(60, steady), "");
+}
+
+#[test]
+fn a_user_that_waits_between_its_logins_is_locked_out_too() {
+    let attempt = |second: u64| {
+        Vec::from_iter(
+            second.is_multiple_of(12).then(|| (1, failing(Some("shop"), RefusalCause::Login))),
+        )
+    };
+    assert_eq!(Scene::new().run(200, attempt), "24: warning requests-fail shop");
+}
+
+#[test]
+fn a_subscriber_is_served_while_it_gets_messages() {
+    let guessed = |_| {
+        let counters = failing(Some("shop"), RefusalCause::Login);
+        vec![(1, UserCounters { has_messages: true, ..counters })]
+    };
+    assert_eq!(Scene::new().run(200, guessed), "8: note requests-fail shop");
+}
+
+#[test]
+fn repeated_stalls_are_a_slowdown() {
+    let stalls = |second: u64| {
+        let mut counters = succeeding("shop", 10, 4);
+        counters.latencies.add(1_400_000, u64::from(second.is_multiple_of(2)));
+        vec![(1, counters)]
+    };
+    assert_eq!(Scene::new().run(60, stalls), "14: warning requests-slow shop");
+
+    let mut scene = Scene::new();
+    assert_eq!(scene.run(2, stalls) + &scene.run(60, steady), "");
 }
 
 #[test]

@@ -400,12 +400,13 @@ pub(super) fn take_counters(server: &Server, status: &NodeStatus) -> Counters {
     }
 }
 
-fn user_counters(UserCounts { user, outcomes, errors }: UserCounts) -> UserCounters {
+fn user_counters(UserCounts { user, outcomes, errors, has_messages }: UserCounts) -> UserCounters {
     UserCounters {
         name: user,
         succeeded: outcomes.succeeded,
         latencies: outcomes.latencies,
         errors,
+        has_messages,
     }
 }
 

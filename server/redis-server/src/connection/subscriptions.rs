@@ -135,6 +135,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             subscriptions.rules = rules;
         }
         subscriptions.mailbox.take(&mut self.wire.output, max);
+        self.session.on_messages();
     }
 
     /// Writes a confirmation, whether or not the client wants replies.

@@ -49,6 +49,19 @@ impl Latencies {
             (reached >= wanted).then_some(bound_us)
         })
     }
+
+    /// The latency up to which requests account for half of all waiting time. `None` without
+    /// requests.
+    #[must_use]
+    pub fn median_by_time_us(&self) -> Option<u64> {
+        let time_us = |&[bound_us, count]: &[u64; 2]| u128::from(bound_us) * u128::from(count);
+        let wanted_us = self.ranges.iter().map(time_us).sum::<u128>().div_ceil(2);
+        let mut reached_us = 0;
+        self.ranges.iter().find_map(|range| {
+            reached_us += time_us(range);
+            (reached_us >= wanted_us).then_some(range[0])
+        })
+    }
 }
 
 #[cfg(test)]

@@ -615,7 +615,13 @@ impl Session for RedisSession {
         outcome::record_refused_user(&self.store.handle, self.user().unwrap_or_default());
     }
 
+    fn on_messages(&self) {
+        self.meter.sent_message();
+    }
+
     fn audit(&self, name: &str, database: u16, arguments: &[Bytes], reply: Option<&Reply>) {
+        self.count_own_command(name, reply);
+
         let action = || name.replace('|', " ");
         if let Some(denial) = reply.and_then(Failure::of_denial) {
             // The successes of these commands do not count for a keyspace, so neither does this.

@@ -13,7 +13,7 @@ use crate::redis::summary::Label;
 use quorate_driver::Keyspace;
 use quorate_node::RefusalCause;
 use quorate_redis_data::{Command, Response};
-use quorate_redis_server::{CommandFailure, Quorum, ReplyCode};
+use quorate_redis_server::{CommandFailure, Quorum, ReplyCode, Session};
 use quorate_resp::Reply;
 use std::time::Duration;
 
@@ -111,7 +111,13 @@ impl RedisSession {
     fn record_replies(&self, labels: &[Label], replies: &[Reply]) {
         let mut recorded = 0;
         for (position, (label, reply)) in labels.iter().zip(replies).enumerate() {
-            let Reply::Error(error) = reply else { continue };
+            let error = match reply {
+                Reply::Array(replies) if label.command == "exec" => {
+                    replies.iter().find_map(error_in)
+                }
+                reply => error_in(reply),
+            };
+            let Some(error) = error else { continue };
             self.record_successes(&labels[recorded..position]);
             recorded = position + 1;
             if !label.is_recorded {
@@ -148,7 +154,7 @@ impl RedisSession {
     }
 
     /// Records the failure of a command with its keys. `position` is that of its reply: `None` if
-    /// that is inside the reply to `EXEC`, and so does not count.
+    /// that is inside the reply to `EXEC`, which counts as a whole.
     pub(super) fn record_refusal(
         &mut self,
         position: Option<usize>,
@@ -191,6 +197,17 @@ impl RedisSession {
         outcome::record(request, Outcome::Failed(&failure));
     }
 
+    /// Counts a command of the connection or the server.
+    pub(super) fn count_own_command(&self, name: &str, reply: Option<&Reply>) {
+        // Logins are recorded on their own, and a transaction counts once.
+        if self.user().is_none() || matches!(name, "auth" | "hello" | "multi" | "watch") {
+            return;
+        }
+
+        let failure = reply.and_then(error_in).map(|error| Failure::of_reply(error, false));
+        outcome::record_without_data(&self.store.handle, &self.meter, name, failure.as_ref());
+    }
+
     /// `principal` has the user that the client claims to be.
     pub(super) fn record_failed_login(&self, principal: &Principal) {
         let failure = Failure::refused(Cause::LoginFailed, ReplyCode::WrongPassword.name());
@@ -228,4 +245,8 @@ impl RedisSession {
             self.access.principal.requester(&self.address, self.keyspace(label.database));
         slow_log::record(&self.store.handle, requester, &ended);
     }
+}
+
+fn error_in(reply: &Reply) -> Option<&[u8]> {
+    if let Reply::Error(error) = reply { Some(error) } else { None }
 }

@@ -7,6 +7,7 @@ use crate::observe::responses::printable_error;
 use quorate_node::RefusalCause;
 use quorate_types::Lock;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ const USERS_MAX: usize = 1000;
 pub struct UserMeter {
     outcomes: Outcomes,
     errors: Mutex<BTreeMap<RefusalCause, (u64, String)>>,
+    has_messages: AtomicBool,
 }
 
 /// What a [`UserMeter`] has counted.
@@ -27,6 +29,8 @@ pub struct UserCounts {
     pub outcomes: OutcomeCounts,
     /// For each cause: the number of errors, and the text of the first one.
     pub errors: BTreeMap<RefusalCause, (u64, String)>,
+    /// Whether it has received a message of a stream or a subscription.
+    pub has_messages: bool,
 }
 
 #[derive(Default)]
@@ -37,7 +41,11 @@ pub struct UserMeters {
 
 impl Default for UserMeter {
     fn default() -> UserMeter {
-        UserMeter { outcomes: Outcomes::new(), errors: Mutex::default() }
+        UserMeter {
+            outcomes: Outcomes::new(),
+            errors: Mutex::default(),
+            has_messages: false.into(),
+        }
     }
 }
 
@@ -46,6 +54,12 @@ impl UserMeter {
     #[inline]
     pub fn succeeded(&self, took: Option<Duration>, count: usize) {
         self.outcomes.succeeded(took, count);
+    }
+
+    /// A message of a stream or a subscription is no request, but shows that its user is served.
+    #[inline]
+    pub fn sent_message(&self) {
+        self.has_messages.store(true, Ordering::Relaxed);
     }
 
     /// Findings quote `error`, so it must contain no keys or values. `command` can be empty.
@@ -61,8 +75,14 @@ impl UserMeter {
     fn take(&self, user: Option<&str>) -> Option<UserCounts> {
         let outcomes = self.outcomes.take();
         let errors = std::mem::take(&mut *self.errors.hold());
-        let has_counted = outcomes.requests() > 0 || !errors.is_empty();
-        has_counted.then(|| UserCounts { user: user.map(str::to_owned), outcomes, errors })
+        let has_messages = self.has_messages.swap(false, Ordering::Relaxed);
+        let has_counted = outcomes.requests() > 0 || !errors.is_empty() || has_messages;
+        has_counted.then(|| UserCounts {
+            user: user.map(str::to_owned),
+            outcomes,
+            errors,
+            has_messages,
+        })
     }
 }
 

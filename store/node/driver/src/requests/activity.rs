@@ -116,6 +116,11 @@ impl Keyspace {
         self.responses().add_refusals(cause, requests as u64, error);
     }
 
+    /// Counts a successful request that uses no data. It appears only in the history.
+    pub fn count_without_data(&self) {
+        self.outcomes().succeeded(None, 1);
+    }
+
     /// Counts a client that was not admitted. It appears only in the history.
     pub fn count_rejection(&self, cause: RefusalCause) {
         self.outcomes().failed(cause, 1);
