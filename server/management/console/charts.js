@@ -44,6 +44,8 @@ let plots = [];
 let [nowS, askedS] = [0, 0];
 /** The number of the newest request. Responses can arrive in any order. */
 let requests = 0;
+/** The number of nodes that the charts should cover. */
+let members = 0;
 
 /** A canvas does not follow the color scheme by itself.
  * @param {string} name */
@@ -115,6 +117,10 @@ function draw({ step_s, points }) {
   find("charts").lastElementChild?.toggleAttribute("hidden", points.length > 0 && points.every(({ memory_bytes }) => memory_bytes === null));
 }
 
+/** Says that the charts lack some nodes, if they do.
+ * @param {number} nodes */
+const coverage = (nodes) => nodes < members ? `The charts have the requests of ${nodes} of ${members} nodes.` : "";
+
 async function load() {
   const own = ++requests;
   askedS = nowS;
@@ -122,15 +128,16 @@ async function load() {
   // The form for signing in may have replaced everything else.
   if (own !== requests || !period.isConnected) return;
   const hasFailed = history instanceof Error;
-  update(find("no-charts"), hasFailed ? `The charts are not available. ${history.message}` : "");
+  update(find("no-charts"), hasFailed ? `The charts are not available. ${history.message}` : coverage(history.nodes));
   find("charts").hidden = hasFailed;
   if (!hasFailed) draw(history);
 }
 
 /** Reads the history again, if it is old.
- * @param {number} unixS the time of the cluster */
-export function showCharts(unixS) {
+ * @param {number} unixS the time of the cluster @param {number} memberCount */
+export function showCharts(unixS, memberCount) {
   nowS = unixS;
+  members = memberCount;
   if (Math.abs(nowS - askedS) >= REFRESH_S) load();
 }
 

@@ -100,9 +100,8 @@ export async function* searchRedis(keyspace, databases, wanted) {
   for (const [at, database] of databases.entries()) {
     const [place, end] = [{ keyspace, database }, searched + (sizes[at] ?? 0)];
     const keysOf = (/** @type {string[]} */ names) => names.map(bytesOf).sort().map((name) => ({ ...place, name }));
-    // SCAN and DBSIZE need the permission for all keys, KEYS only that for the prefix.
-    if (sizes[at] === undefined) yield { keys: keysOf((await redis(place, ["KEYS", pattern]))[0]), searched, total };
-    for (let cursor = "0"; sizes[at];) {
+    // DBSIZE needs the permission for all keys, so the size can be unknown.
+    for (let cursor = "0"; sizes[at] !== 0;) {
       const [[next, found]] = await redis(place, ["SCAN", cursor, "MATCH", pattern, "COUNT", SCAN_COUNT]);
       searched = next === "0" ? end : Math.min(end, searched + SCAN_COUNT);
       yield { keys: keysOf(found), searched, total };

@@ -208,7 +208,7 @@ function show(overview) {
   const rank = (/** @type {KeyspaceHealth} */ { severity }) => ["bad", "warning", "good"].indexOf(look(severity));
   showHeading(look(health.severity), health.summary, `${counted(keyspaces.length, "keyspace")}. ${backupState(nodes)}`);
   showUsers(health.users, health.unix_s);
-  showCharts(health.unix_s);
+  showCharts(health.unix_s, health.nodes.length);
   showFindings(health.findings, health.unix_s);
   update(find("keyspaces"), ...keyspaces.toSorted((one, other) => rank(one) - rank(other)).map(keyspaceRow));
   showShards(keyspaces, nodes);

@@ -50,7 +50,8 @@ function userRow(user, now) {
 
 /** @param {User[]} users @param {number} now */
 export function showUsers(users, now) {
-  const sorted = users.toSorted((one, other) => rank(one) - rank(other) || (one.name ?? "").localeCompare(other.name ?? ""));
+  const isIdle = (/** @type {User} */ user) => Number(user.recent.requests === 0);
+  const sorted = users.toSorted((one, other) => rank(one) - rank(other) || isIdle(one) - isIdle(other) || (one.name ?? "").localeCompare(other.name ?? ""));
   const open = sorted.filter((user, position) => position < OPEN_MAX || rank(user) < 2);
   const rows = (showsAll ? sorted : open).map((user) => userRow(user, now));
   update(find("users"), ...(rows.length ? rows : [html("tr", tag("td", { class: "quiet", colspan: "6" }, "There were no recent requests."))]));

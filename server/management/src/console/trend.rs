@@ -23,6 +23,9 @@ impl Period {
 #[derive(Serialize, Debug, JsonSchema)]
 pub(crate) struct Trend {
     step_s: u64,
+    /// The number of nodes whose requests it has. Those of other nodes arrive a few seconds after
+    /// the first call.
+    nodes: usize,
     /// Oldest first. Steps without data are missing.
     points: Vec<Point>,
 }
@@ -44,15 +47,15 @@ struct Point {
 }
 
 impl Trend {
-    /// A tenant gets only its keyspaces. The samples of other nodes arrive a few seconds after the
-    /// first call.
+    /// A tenant gets only its keyspaces.
     pub fn of(node: &Handle, period: Period, reader: &Reader) -> Trend {
         let now_s = node.unix_s();
         let start_s = now_s.saturating_sub(period.len_s).next_multiple_of(period.step_s);
         let [seconds, minutes] =
             Resolution::ALL.map(|resolution| node.history(resolution, start_s.saturating_sub(1)));
+        let nodes = seconds.len().min(minutes.len());
         let samples = joined(minutes, seconds);
-        Trend { step_s: period.step_s, points: points(&samples, period, now_s, reader) }
+        Trend { step_s: period.step_s, nodes, points: points(&samples, period, now_s, reader) }
     }
 }
 
