@@ -156,7 +156,7 @@ impl UserHistory {
         self.seconds.retain(|second| second.at_s + MINUTE_S > now_s);
         self.steps.retain(|step| step.from_s + USUAL_S > now_s);
         self.errors.retain(|_, errors| {
-            let has_recovered = self.last_success_s.is_some_and(|at_s| at_s > errors.first_s);
+            let has_recovered = self.last_success_s.is_some_and(|at_s| at_s >= errors.first_s);
             errors.last_s + if has_recovered { RECENT_S } else { BACKOFF_S } > now_s
         });
         self.slow.take_if(|slow| slow.last_s + SLOWDOWN_KEPT_S < now_s);

@@ -121,7 +121,8 @@ impl RedisSession {
             self.record_successes(&labels[recorded..position]);
             recorded = position + 1;
             if !label.is_recorded {
-                let failure = Failure::of_reply(error, label.runs_script);
+                // Any command of a transaction can be a script, which can return any error.
+                let failure = Failure::of_reply(error, label.runs_script || !reply.is_error());
                 self.record_failure(Some(*label), label.command, label.database, failure);
             }
         }
