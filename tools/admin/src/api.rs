@@ -86,7 +86,7 @@ impl Api {
         Ok(Api {
             tls: tls.clone(),
             client: HttpClient::new(tls.unwrap_or_default(), CONNECT_TIMEOUT),
-            endpoints: endpoints.iter().map(|it| connection.secured(it).to_owned()).collect(),
+            endpoints: endpoints.into_iter().map(|it| connection.secured(&it).to_owned()).collect(),
             first: AtomicUsize::new(0),
             login: connection.user()?.map(basic),
             keyspace: None,
