@@ -146,6 +146,12 @@ impl ApplyThread {
         self.machine.as_ref().map(Machine::persist_handle)
     }
 
+    pub fn set_unix_time(&mut self, local: Time, unix: quorate_node::WallTime) {
+        if let Some(Machine::Redis(machine)) = self.machine_mut() {
+            machine.set_unix_time(local, unix);
+        }
+    }
+
     pub fn set_interest(&mut self, interest: Arc<dyn SubscriberInterest>) {
         if let Some(Machine::Redis(machine)) = self.machine_mut() {
             machine.set_up(interest, None);

@@ -333,6 +333,13 @@ impl World {
         let local = host.clock.local(self.env.now());
         let incarnation = host.starts();
         let installs = installs_snapshot(&input);
+
+        // As in the driver. Otherwise, a follower would store the time that it knew at its start.
+        if matches!(input, MachineInput::Tick) {
+            let (unix, _) = host.wall_time(&mut self.env);
+            host.up().machine(group).set_unix_time(local, unix);
+        }
+
         let (running, disk) = host.up_with_disk();
         let Some(effects) = running.machine(group).step(local, input, disk, &mut self.env) else {
             return;
