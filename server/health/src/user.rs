@@ -6,6 +6,7 @@
 use crate::cluster::Cluster;
 use crate::health::{NodeState, TrafficSummary, UserHealth};
 use crate::status::{ErrorSeries, RefusalCause, Slowdown, Traffic, UserStatus};
+use crate::user_history::RECENT_S;
 use std::collections::BTreeMap;
 
 /// A series of errors counts from this length and duration on. A restart causes a shorter one.
@@ -38,7 +39,7 @@ pub struct Errors<'a> {
     pub cause: RefusalCause,
     pub error: &'a str,
     pub nodes: Vec<&'a str>,
-    /// In the last ten seconds.
+    /// In the last ten seconds, or since the last attempt of a client that waits longer.
     pub recent: u64,
     pub began_s_ago: u64,
 }
@@ -89,9 +90,16 @@ impl<'a> User<'a> {
 
     /// The most frequent ones come first.
     pub fn errors(&self) -> Vec<Errors<'a>> {
+        // A node does not know that the user has succeeded on another one.
+        let silences = self.statuses().filter_map(|report| report.silence);
+        let succeeded_s_ago = silences.map(|silence| silence.lasted_s).min().unwrap_or(u64::MAX);
+        let goes_on = |series: &&ErrorSeries| {
+            series.began_s_ago < series.lasted_s + RECENT_S || series.began_s_ago < succeeded_s_ago
+        };
+
         let mut by_cause: BTreeMap<RefusalCause, Vec<(&str, &ErrorSeries)>> = BTreeMap::new();
         for &(node, report) in &self.reports {
-            for series in &report.errors {
+            for series in report.errors.iter().filter(goes_on) {
                 by_cause.entry(series.cause).or_default().push((node, series));
             }
         }

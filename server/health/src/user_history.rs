@@ -18,7 +18,7 @@ const USERS_MAX: usize = 1000;
 const MINUTE_S: u64 = 60;
 /// The period of "recent". A series of errors ends after such a pause, if a request has succeeded
 /// since its start. Otherwise, its client may only wait longer between its attempts.
-const RECENT_S: u64 = 10;
+pub const RECENT_S: u64 = 10;
 const BACKOFF_S: u64 = MINUTE_S;
 /// The usual requests are those of this period. They are forgotten step by step.
 const USUAL_S: u64 = 3600;

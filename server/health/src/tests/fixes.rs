@@ -59,9 +59,8 @@ fn the_advice_after_a_loss_has_no_placeholders() {
 
 #[test]
 fn the_advice_after_a_lost_majority_saves_the_newest_replicas() {
-    let saved_nodes = |newer_keyspaces: usize| {
-        let mut world = World::new(5, &[PLAYERS]);
-        for keyspace in world.node(2).keyspaces.iter_mut().take(newer_keyspaces) {
+    let saved_nodes = |mut world: World, newer_node: usize| {
+        for keyspace in &mut world.node(newer_node).keyspaces {
             let replicas = keyspace.shards.iter_mut().filter_map(|shard| shard.replica.as_mut());
             replicas.for_each(|replica| replica.applied_index += 20);
         }
@@ -74,6 +73,7 @@ fn the_advice_after_a_lost_majority_saves_the_newest_replicas() {
         Vec::from_iter(nodes.collect::<BTreeSet<String>>())
     };
 
-    assert_eq!(saved_nodes(0), ["n1"]);
-    assert_eq!(saved_nodes(usize::MAX), ["n2"]);
+    assert_eq!(saved_nodes(World::new(5, &[]), 1), ["n1"]);
+    assert_eq!(saved_nodes(World::new(5, &[]), 2), ["n2"]);
+    assert_eq!(saved_nodes(World::new(5, &[PLAYERS]), 1), ["n1", "n2"], "n1 lacks some shards");
 }

@@ -50,7 +50,7 @@ impl Scene {
 
     /// The same for more than an hour. Fewer observations keep the test quick.
     fn run_for_long(&mut self, load: impl Fn(u64) -> Load) -> String {
-        self.run_in_steps(4000, 20, load)
+        self.run_in_steps(4000, 10, load)
     }
 
     fn run_in_steps(&mut self, seconds: u64, step_s: u64, load: impl Fn(u64) -> Load) -> String {
@@ -200,14 +200,14 @@ fn repeated_stalls_are_a_slowdown() {
 fn a_slowdown_lasts_until_it_ends_or_is_an_hour_old() {
     let slow = |_| vec![(1, succeeding("shop", 1, 1500))];
     let mut scene = Scene::new();
-    assert_eq!(scene.run(90, slow), "15: warning requests-slow shop");
+    assert_eq!(scene.run(90, slow), "13: warning requests-slow shop");
 
     let user = scene.world.health().users.remove(0);
     assert_eq!((user.recent.p50_us, user.usual.unwrap().p99_us), (Some(1_500_000), Some(4000)));
-    assert_eq!(user.slow_since_unix_s, Some(NOW_S + 123));
-    assert_eq!(scene.run(10, steady), "3:");
-    assert_eq!(scene.run(20, slow), "15: warning requests-slow shop");
-    assert_eq!(scene.run_for_long(slow), "3380:", "the new latency has become usual");
+    assert_eq!(user.slow_since_unix_s, Some(NOW_S + 121));
+    assert_eq!(scene.run(10, steady), "5:");
+    assert_eq!(scene.run(20, slow), "13: warning requests-slow shop");
+    assert_eq!(scene.run_for_long(slow), "3370:", "the new latency has become usual");
 }
 
 #[test]
