@@ -100,15 +100,15 @@ pub(crate) fn record(request: Request<'_>, outcome: Outcome<'_>) {
 
             let is_sample = keyspace.count_successes(meter, request.command, is_read, count, took);
             if is_sample {
-                add_sample(request, keyspace, count);
+                add_to_client(request, keyspace, count as u64 * CLIENT_SAMPLED_ONE_IN);
             }
         }
         Outcome::Failed(failure) => record_failure(request, failure),
     }
 }
 
-/// Counts a command that uses no data, such as `PUBLISH` or `INFO`, only for its user. The errors of
-/// the cluster are left out, because they are recorded where they occur.
+/// Counts a command that uses no data, such as `PUBLISH` or `INFO`, only for its user. The errors
+/// of the cluster are left out, because they are recorded where they occur.
 pub(crate) fn record_without_data(
     handle: &Handle,
     meter: &UserMeter,
@@ -177,10 +177,10 @@ fn record_connection(handle: &Handle, user: Option<&str>, keyspace: &Keyspace, f
 }
 
 #[cold]
-fn add_sample(request: Request<'_>, keyspace: &Keyspace, count: usize) {
+fn add_to_client(request: Request<'_>, keyspace: &Keyspace, count: u64) {
     let Some(principal) = request.principal else { return };
     let requester = principal.requester(request.address, keyspace);
-    request.handle.meters().clients.add_requests(requester, count as u64 * CLIENT_SAMPLED_ONE_IN);
+    request.handle.meters().clients.add_requests(requester, count);
 }
 
 fn count_failed_login(request: Request<'_>) {
@@ -226,8 +226,11 @@ fn count_for_user(request: Request<'_>, failure: &Failure) {
     } else {
         meter.failed(cause, request.command, &failure.quote);
     }
-    if request.keyspace.is_none() {
-        request.handle.default_keyspace().count_rejection(cause);
+
+    match request.keyspace {
+        // Errors are not sampled, because a finding about them leads to the list of clients.
+        Some(keyspace) => add_to_client(request, keyspace, 1),
+        None => request.handle.default_keyspace().count_rejection(cause),
     }
 }
 

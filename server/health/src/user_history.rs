@@ -281,7 +281,8 @@ fn slowdown(present: &Traffic, usual: &Traffic) -> Option<(u64, u64)> {
         > BURST_FACTOR * usual.latencies.count() * present.period_s;
     let increase_us = if is_burst { BURST_LATENCY_US } else { SLOW_INCREASE_US };
     let compare = |measure: fn(&Latencies) -> Option<u64>, increase_us: u64| {
-        let (latency_us, usual_us) = (measure(&present.latencies)?, measure(&usual.latencies)?);
+        let latency_us = measure(&present.latencies)?;
+        let usual_us = measure(&usual.latencies)?;
         let is_slow = latency_us >= (SLOW_FACTOR * usual_us).max(usual_us + increase_us);
         is_slow.then_some((latency_us, usual_us))
     };
