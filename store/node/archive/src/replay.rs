@@ -181,6 +181,9 @@ impl<'a> Replay<'a> {
             }
             for (at_ms, entry) in &segment.entries {
                 if entry.index > self.applied && !is_done(self) {
+                    if entry.index != self.applied.next() {
+                        return Err(objects.segment_error(number, ObjectError::Damaged));
+                    }
                     let may_be_of_job = self.apply(*at_ms, entry)?;
                     self.commit(if may_be_of_job { 0 } else { BATCH_LEN_BYTES }, observe)?;
                     if may_be_of_job {

@@ -451,6 +451,9 @@ impl ShardWriter {
         let ShardState { applied, hash, .. } = *self.state();
         let ended_ms = self.target.ended_ms;
         let span = self.span();
+        let expected = (span.last.index.0 + 1..).take(entries.len());
+        assert!(entries.iter().map(|entry| entry.index.0).eq(expected), "a segment has no hole");
+
         let mut next =
             Span { snapshots: Vec::new(), end: span.end + 1, causes: span.causes.clone(), ..*span };
         let stamp = |mut entry: Entry| {

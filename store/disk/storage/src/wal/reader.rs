@@ -5,14 +5,14 @@
 //! only the records of their group.
 //!
 //! **Invariant:** each record is checked against the checksum that it had in its valid batch. So a
-//! segment can be deleted or reused during a read.
+//! segment can be deleted or reused during a read. A read skips no entry.
 
 use super::format::{self, BLOCK_BYTES, Record};
 use super::{Wal, WalError, scan, sectors, segment};
 use crate::disk::{Disk, DiskError};
 use quorate_consensus::raft::{Entry, Payload, Retention};
 use quorate_types::codec::Reader;
-use quorate_types::{Bytes, GroupId, LogIndex};
+use quorate_types::{Bytes, GroupId, LogIndex, reach};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -289,7 +289,11 @@ impl WalReader {
             let last = records.get(at + 1).map_or(last, |next| last.min(next.first.previous()));
             for entry in entries.into_iter().filter(|entry| (first..=last).contains(&entry.index)) {
                 len_bytes += entry.len_bytes();
-                if len_bytes > max_bytes && !found.is_empty() || entry.payload == Payload::Damaged {
+                // A write that the disk has lost can leave a valid batch without its entries.
+                let follows = entry.index.0 == first.0 + found.len() as u64;
+                reach!("wal: a read stopped at a missing entry", if !follows);
+                let is_usable = follows && entry.payload != Payload::Damaged;
+                if len_bytes > max_bytes && !found.is_empty() || !is_usable {
                     return Ok(found);
                 }
                 found.push(entry);
