@@ -153,7 +153,9 @@ impl World {
         };
         let has_all = |raft: &&Raft| {
             let is_durable = raft.durable_index() >= leader.commit() && !raft.lacks_data();
+            // A node that has left the group is about to delete its copy.
             !lost.contains(&raft.id())
+                && leader.configuration().contains(raft.id())
                 && is_durable
                 && raft.term_at(leader.commit()) == Some(leader.term())
         };
