@@ -45,7 +45,7 @@ pub const BEYOND: [&str; 12] = [
 ];
 
 /// Coverage points that fewer than 1 in 100 seeds reach. Only long campaigns require them.
-pub const RARE: [&str; 20] = [
+pub const RARE: [&str; 21] = [
     "sim: the shards of a node learned that a member is suspected",
     "sim: a member that had lost its disk during a membership change was removed",
     "leaderless: a replica lacked updates that were on every disk",
@@ -66,6 +66,7 @@ pub const RARE: [&str; 20] = [
     "node: a shard had continued before the others reached the moment of a backup",
     "wal: recovery cut off a torn tail",
     "members: a learner was removed",
+    "job: loaded keys replaced a keyspace",
 ];
 
 /// The feature that a run needs to reach this coverage point.

@@ -118,7 +118,7 @@ pub(crate) fn task(change: usize, keyspace: &Keyspace, is_missing: bool) -> Task
         excluded: vec![Bytes::from(EXCLUDED)],
     };
     // An import is the load that replaces the shards, and keeps the keys of clients.
-    let merge = if mode == MergeMode::Undo && keyspace.id != DEFAULT_GROUP && change % 4 == 3 {
+    let merge = if keyspace.id != DEFAULT_GROUP && change % 4 == 3 {
         Merge { mode: MergeMode::Import, selection: Selection::default() }
     } else {
         Merge { mode, selection }
