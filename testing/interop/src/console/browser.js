@@ -55,6 +55,16 @@ async function looksRight(page, name) {
   await page.setViewport(usual);
 }
 
+/** Answers until the lesson is explained. It begins again if the recording of the lab fills up meanwhile, as on a slow machine. */
+async function answerLesson(page, title, answer) {
+  for (let attempts = 0; attempts < 3; attempts++) {
+    await page.waitForSelector("#choices button", WAIT);
+    if (await page.$("#choices .main")) return;
+    await page.click(`#choices button:nth-child(${answer + 1})`);
+  }
+  throw new Error(`${title}: the lesson begins again and again`);
+}
+
 /** Takes the tour, and checks that the cluster does what each lesson says. */
 async function tour(page) {
   const lessons = await page.evaluate(async () => (await fetch("lessons.json")).json());
@@ -62,9 +72,7 @@ async function tour(page) {
   await page.click("#start-tour button");
   for (const [position, { title, answer }] of lessons.entries()) {
     await shows(page, "lesson", `${position + 1} of ${lessons.length}: ${title}`);
-    await page.waitForFunction((count) => document.querySelectorAll("#choices button").length === count, WAIT, lessons[position].choices.length);
-    await page.click(`#choices button:nth-child(${answer + 1})`);
-    await page.waitForFunction(() => document.querySelector("#choices .main"), WAIT);
+    await answerLesson(page, title, answer);
     const result = await page.$eval("#question", (question) => question.textContent);
     if (!result.startsWith("Right.")) throw new Error(`${title}: ${result}`);
     await page.click("#choices .main");
