@@ -77,17 +77,27 @@ impl Args {
         let members = self.connection.client()?.member_list().await?.members;
         // The address of a single node can be one that only its own machine reaches.
         let is_alone = members.len() == 1;
+        let count = members.len();
         let mut records = Vec::new();
+        let mut failures = Vec::new();
         for member in members {
             let endpoints =
                 if is_alone { self.connection.endpoints() } else { member.client_ur_ls };
             match Api::at(&self.connection, endpoints)?.get::<Vec<AuditRecord>>("/v1/audit").await {
                 Ok(some) => records.extend(some),
-                Err(Failure::Unreachable(why)) if !is_alone => {
-                    eprintln!("warning: the events of {} are missing: {why}", member.name);
-                }
-                Err(failure) => return Err(failure),
+                Err(failure) => failures.push((member.name, failure)),
             }
+        }
+
+        // A node that is cut off cannot confirm the password. The others still have their events.
+        if failures.len() == count {
+            let is_refusal = |(_, failure): &(_, _)| !matches!(failure, Failure::Unreachable(_));
+            if let Some(at) = failures.iter().position(is_refusal).or(is_alone.then_some(0)) {
+                return Err(failures.swap_remove(at).1);
+            }
+        }
+        for (name, failure) in failures {
+            eprintln!("warning: the events of {name} are missing: {failure}");
         }
         Ok(records)
     }
