@@ -9,13 +9,13 @@
 
 use crate::branch::ABANDONED_S;
 use crate::history::{self, History};
-use crate::interface::{Confirmed, Effect, Input, Job, JobId, Outcome, Policy, Round};
+use crate::interface::{Confirmed, Effect, Input, Job, JobId, LogRead, Outcome, Policy, Round};
 use crate::manifest::Manifest;
 use crate::writer::ShardWriter;
 use quorate_membership::{CatalogEntry, ClusterMetadata, KeyspaceState};
 use quorate_table::TableError;
 use quorate_types::codec::Codec;
-use quorate_types::{GroupId, Rng, Term, reach};
+use quorate_types::{GroupId, LogIndex, Rng, Term, reach};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -27,6 +27,9 @@ const REFRESH_ROUNDS: u64 = 16;
 /// Snapshots are given up after this many rounds without progress, because they keep old rows on
 /// the disk.
 const STALLED_ROUNDS: u64 = 32;
+/// A node asks this often for another leader before it accepts a gap. All logs may lack the
+/// entries, so the search must end.
+const HANDOVERS_MAX: u32 = 2;
 
 /// The tombstone of a shard is kept until all older manifests are gone.
 const TOMBSTONE_KEPT_MS: i64 = 3 * ABANDONED_S * 1000;
@@ -65,6 +68,9 @@ pub struct Archiver {
     is_blocked: bool,
     /// For each shard, the number below which all objects are deleted.
     deleted: BTreeMap<GroupId, u64>,
+    /// For each shard, the entry after which the local log has a gap, and how often this node has
+    /// asked for another leader since. It outlasts a term.
+    handovers: BTreeMap<GroupId, (LogIndex, u32)>,
     /// The last error, and its round.
     error: Option<(u64, String)>,
     rng: Rng,
@@ -104,6 +110,7 @@ impl Archiver {
             slot: rng.next_u64(),
             is_blocked: false,
             deleted: BTreeMap::new(),
+            handovers: BTreeMap::new(),
             error: None,
             rng,
         }
@@ -249,6 +256,7 @@ impl Archiver {
             !history.is_tombstone() || self.run_ms - history.run_ms < TOMBSTONE_KEPT_MS
         });
         self.deleted.retain(|group, _| self.published.shards.contains_key(group));
+        self.handovers.retain(|group, _| self.published.shards.contains_key(group));
     }
 
     fn check_one(&mut self, out: &mut Vec<Effect>) {
@@ -313,12 +321,7 @@ impl Archiver {
                 self.slot = self.rng.next_u64();
             }
 
-            (Purpose::Log(group, term), outcome) => {
-                let writer = self.writers.get_mut(&group).filter(|writer| writer.term() == term);
-                let done =
-                    writer.map_or(Ok(()), |writer| writer.on_log_done(outcome, &self.policy, out));
-                self.note(done);
-            }
+            (Purpose::Log(group, term), outcome) => self.on_log_done(group, term, outcome, out),
             (Purpose::Snapshot(group, id), outcome) => {
                 if outcome.is_some() {
                     self.progress_round = self.round;
@@ -349,6 +352,42 @@ impl Archiver {
             }
             (Purpose::Delete(..), None) => self.undeleted_round = self.round,
         }
+    }
+
+    /// A log lacks entries after a snapshot, after a crash that left the tables ahead of it, and on
+    /// a small disk. Other members usually have them, so one of those leads before a gap begins.
+    fn on_log_done(
+        &mut self,
+        group: GroupId,
+        term: Term,
+        mut outcome: Option<Outcome>,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(writer) = self.writers.get_mut(&group).filter(|writer| writer.term() == term)
+        else {
+            return;
+        };
+
+        let members = self.last_read.as_ref().map(|(members, _)| members);
+        if let Some(after) = writer.gap_after(outcome.as_ref())
+            && let Some(configuration) = members.and_then(|members| members.configuration(group))
+            && configuration.voters().len() > 1
+        {
+            let (asked_after, count) = self.handovers.entry(group).or_default();
+            if std::mem::replace(asked_after, after) != after {
+                *count = 0;
+            }
+            if *count < HANDOVERS_MAX {
+                reach!("backup: a leader handed over because its log lacked entries");
+                *count += 1;
+                out.push(Effect::HandOver { group });
+                // If this node still leads in the next round, it reads again.
+                outcome = Some(Outcome::Log(LogRead::Unwritten));
+            }
+        }
+
+        let done = writer.on_log_done(outcome, &self.policy, out);
+        self.note(done);
     }
 
     /// The shard that is furthest behind comes first.

@@ -97,6 +97,9 @@ pub enum Effect {
     Run(JobId, Job),
     /// The log need not keep the entries up to this index any longer.
     Archived { group: GroupId, upto: LogIndex },
+    /// Pass the leadership of the shard to another member, whose log may have the entries that
+    /// this one lacks.
+    HandOver { group: GroupId },
     /// Report that the log lacks entries that the backup needs. A new snapshot follows.
     Gap { group: GroupId, since_ms: i64 },
 }

@@ -11,7 +11,7 @@ use quorate_consensus::raft::Entry;
 use quorate_node::{Split, last_entry, splits};
 use quorate_table::TableError;
 use quorate_types::codec::Codec;
-use quorate_types::{Bytes, Rng, Term, bug, reach};
+use quorate_types::{Bytes, LogIndex, Rng, Term, bug, reach};
 
 /// Data that changes gets a snapshot at least this often.
 const SNAPSHOT_AGE_MAX_MS: i64 = 86_400_000;
@@ -359,6 +359,16 @@ impl ShardWriter {
             }
             LogState::Reading(_) | LogState::Storing(_) | LogState::Paused => None,
         }
+    }
+
+    /// The last stored entry, if this outcome of a job shows that the local log lacks the next one,
+    /// and the history would get a gap.
+    pub fn gap_after(&self, outcome: Option<&Outcome>) -> Option<LogIndex> {
+        let is_first_read = matches!(&self.log, LogState::Reading(earlier) if earlier.is_empty());
+        let is_empty =
+            matches!(outcome, Some(Outcome::Log(LogRead::Entries(entries))) if entries.is_empty());
+        let span = self.history.spans.last().filter(|span| span.window().is_some())?;
+        (self.is_checked && is_first_read && is_empty).then_some(span.last.index)
     }
 
     /// `None`: the job has failed.

@@ -132,6 +132,9 @@ pub enum Input {
     Recover(Box<Order>),
     /// Transfer the leadership of a group.
     TransferLeadership { group: GroupId, to: NodeId },
+    /// The log lacks entries that the continuous backup needs. A leader hands over to another
+    /// member, if one is fit.
+    BackupLacksLog { group: GroupId },
     /// The progress of the continuous backup, as in
     /// [`quorate_consensus::raft::Raft::set_archived`], and its clock.
     Archived { group: GroupId, upto: Option<LogIndex>, unix_ms: i64 },
@@ -197,6 +200,7 @@ impl Input {
             | Input::SnapshotStored { group, .. }
             | Input::FromMachine { group, .. }
             | Input::Archived { group, .. }
+            | Input::BackupLacksLog { group }
             | Input::TransferLeadership { group, .. } => Some(*group),
             Input::Recover(order) => Some(order.group),
         }

@@ -85,6 +85,17 @@ impl Handle {
         }
     }
 
+    fn hand_over_backup(&self, group: GroupId) {
+        if let Some(shard) = self.inner.registry.load().shards.get(&group) {
+            let keyspace = shard.group.name();
+            tracing::info!(
+                keyspace,
+                "the log lacks entries for the backup, so another member is asked to lead"
+            );
+            shard.inbox.complete(Event::Input(quorate_node::Input::BackupLacksLog { group }));
+        }
+    }
+
     /// Passes the progress of the backup to one group, or to all.
     fn set_archived(&self, only: Option<GroupId>, upto: Option<LogIndex>) {
         let registry = self.inner.registry.load();
@@ -192,6 +203,7 @@ impl Session<'_> {
                     Effect::Archived { group, upto } => {
                         self.node.set_archived(Some(group), Some(upto));
                     }
+                    Effect::HandOver { group } => self.node.hand_over_backup(group),
                     Effect::Gap { group, since_ms } => {
                         tracing::warn!(
                             group = group.0,

@@ -79,6 +79,19 @@ impl Handover {
             || better.any(|id| raft.configuration().is_voter(*id) && raft.is_active(*id))
     }
 
+    /// The first voter after this one, in a circle, that can lead and write the backup. If each
+    /// leader hands over to that one, all of them get their turn.
+    pub fn next_in_turn(&self, raft: &Raft) -> Option<NodeId> {
+        let voters = raft.configuration().voters();
+        let can_lead = |member: &NodeId| {
+            *member != raft.id()
+                && raft.is_active(*member)
+                && !raft.has_resigned(*member)
+                && !self.backup_reach.avoids(*member, voters)
+        };
+        voters.iter().copied().filter(can_lead).min_by_key(|member| (*member < raft.id(), *member))
+    }
+
     /// The member that this node should hand over to now. A leader asks with each heartbeat.
     pub fn successor(&mut self, now: Time, raft: &Raft) -> Option<NodeId> {
         if raft.role() != Role::Leader {

@@ -343,6 +343,11 @@ impl Group {
                 self.raft_step(now, raft::Input::InformRemoved { id }, out);
             }
             Input::Archived { upto, unix_ms, .. } => self.on_archived(now, upto, unix_ms, out),
+            Input::BackupLacksLog { .. } => {
+                if let Some(to) = self.handover.next_in_turn(&self.raft) {
+                    self.raft_step(now, raft::Input::TransferLeadership { to }, out);
+                }
+            }
             Input::Recover(order) => self.on_recover(now, order, out),
 
             Input::Members { list } => self.on_members(now, &list, out),

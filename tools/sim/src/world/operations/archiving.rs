@@ -161,6 +161,9 @@ impl World {
                         quorate_node::Input::Archived { group, upto: Some(upto), unix_ms },
                     );
                 }
+                Effect::HandOver { group } => {
+                    self.step(id, quorate_node::Input::BackupLacksLog { group });
+                }
                 Effect::Gap { group, .. } => self.on_backup_gap(id, group),
             }
         }
