@@ -128,7 +128,7 @@ pub struct DiskSettings {
     pub segment_kib: u64,
     /// The approximate interval at which the tables are persisted.
     pub persist_every_ms: u64,
-    /// Maximum number of appends that one sync covers.
+    /// Maximum number of jobs that one sync of the log covers, until the healing.
     pub max_batch: u64,
 }
 

@@ -221,7 +221,11 @@ impl LogThread {
         }
         let mut rng = env.timeline.decide(Topic::LogBatch, self.owner.node);
         let settings = &env.scenario.settings.disk;
-        self.writing = ready.min(1 + rng.below(settings.max_batch) as usize);
+        let drawn = ready.min(1 + rng.below(settings.max_batch) as usize);
+        // A real log takes all jobs that wait. Smaller batches are a fault: with many shards and
+        // slow syncs, their queue has no bound.
+        let is_healed = env.now() >= Time::from_millis(env.scenario.faulty_ms);
+        self.writing = if is_healed { ready } else { drawn };
         let delay =
             1000 * (rng.below(settings.sync_max_us + 1) + disk.slow_sync_us()) + rng.below(1000);
         env.timeline.schedule_local(self.owner, delay, Local::LogDone);
