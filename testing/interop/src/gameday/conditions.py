@@ -317,6 +317,8 @@ def over_quota(cluster, machine):
 @condition(CLIENT, seconds=40, culprit="lists", finding="requests-slow")
 def slow_script(cluster, machine):
     """A client repeats a script that computes for long."""
+    # "Slow" is a comparison with the past, and each node needs 20 requests of the user to know that.
+    time.sleep(30)
     client = cluster.redis("lists", machine)
 
     def run_script():

@@ -176,6 +176,8 @@ class Run:
         try:
             until("health names it", lambda: not expected or any(re.match(expected, text) for text in set(self.warnings)), 30)
         except Failed:
+            with contextlib.suppress(*ERRORS):
+                (self.logs / "health.json").write_text(json.dumps(self.cluster.get("/v1/health"), indent=2))
             one_of_each_kind = {text.partition(":")[0]: text for text in sorted(self.warnings)}
             self.report("health", f"has no warning like `{expected}`, but", " ".join(one_of_each_kind.values()) or "at most notes")
 
