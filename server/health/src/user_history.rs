@@ -28,8 +28,8 @@ const STEP_S: u64 = 300;
 /// sends few requests while they are slow, so the median would hide them.
 const PRESENT_PERCENTILE: u64 = 90;
 const PRESENT_S: u64 = 5;
-/// A user is slow with this many times its usual latency, and at least this much more.
-const SLOW_FACTOR: u64 = 10;
+/// A user is slow with this many times its usual latency, plus this much.
+const SLOW_FACTOR: u64 = 5;
 const SLOW_INCREASE_US: u64 = 50_000;
 /// A user that sends this many times its usual rate waits for its own requests. That is harmless
 /// below this latency.
@@ -283,7 +283,7 @@ fn slowdown(present: &Traffic, usual: &Traffic) -> Option<(u64, u64)> {
     let compare = |measure: fn(&Latencies) -> Option<u64>, increase_us: u64| {
         let latency_us = measure(&present.latencies)?;
         let usual_us = measure(&usual.latencies)?;
-        let is_slow = latency_us >= (SLOW_FACTOR * usual_us).max(usual_us + increase_us);
+        let is_slow = latency_us >= SLOW_FACTOR * usual_us + increase_us;
         is_slow.then_some((latency_us, usual_us))
     };
 
