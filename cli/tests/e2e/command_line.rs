@@ -49,7 +49,7 @@ fn commands_say_how_much_they_would_lose_and_change_nothing() {
     check(&cluster, "root", "kv delete a/1", true, "1 deleted");
 
     redis.check("EVAL return~redis.call('dbsize') 0", "Integer(500)");
-    wait_until("the script is reported", || plan().contains("it used DBSIZE"));
+    wait_until("the script is reported", || plan().contains("a script used DBSIZE"));
     redis.check("SETRANGE large 17000000 x", "Integer");
     redis.check("RENAME large other", "OK");
     wait_until("the large value is reported", || plan().contains("it used RENAME"));

@@ -58,6 +58,7 @@ quorate_types::named! {
         LoadRunning = "load-running",
         SplitStuck = "split-stuck",
         ShardTooLarge = "shard-too-large",
+        ScriptsSpanSlots = "scripts-span-slots",
         HotShard = "hot-shard",
         HotKey = "hot-key",
         HistoryNotCompacted = "history-not-compacted",
@@ -113,7 +114,7 @@ pub struct Finding {
     pub problem: String,
     /// When it began, as a Unix time in seconds. `None` if no node knows it.
     pub since_unix_s: Option<u64>,
-    /// The hot key, if the reader may see it. No other field contains data of clients.
+    /// The key or the pattern of keys, if the reader may see it. No other field contains data of clients.
     pub key: Option<String>,
     /// The keyspaces whose clients notice it, or will do so first.
     pub affects: Vec<String>,

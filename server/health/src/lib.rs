@@ -27,6 +27,7 @@ mod last_minute;
 mod reader;
 mod readiness;
 mod rules;
+mod spanning_scripts;
 mod start;
 pub mod status;
 mod stopping;
@@ -48,6 +49,7 @@ pub use health::{
 };
 pub use reader::Reader;
 pub use readiness::lagging_shards;
+pub use spanning_scripts::SpanningScripts;
 pub use start::StartPhase;
 pub use status::NodeStatus;
 pub use stopping::{StopObstacle, stop_obstacle};

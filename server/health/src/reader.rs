@@ -51,6 +51,9 @@ impl Reader {
         let busiest =
             view.keyspaces.iter_mut().filter_map(|keyspace| keyspace.busiest_key.as_mut());
         busiest.for_each(|busiest| busiest.key = None);
+        let shards = view.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.shards);
+        let scripts = shards.filter_map(|shard| shard.replica.as_mut()?.spanning_script.as_mut());
+        scripts.for_each(|script| script.prefix = None);
         view.slow_requests =
             status.slow_requests.iter().filter_map(|request| self.slow_request(request)).collect();
         view

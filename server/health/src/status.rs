@@ -506,6 +506,10 @@ pub struct ShardStatus {
     /// The bucket with most of its requests, if its leader is too busy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hot_bucket: Option<u8>,
+    /// Whether its leader is too busy.
+    pub is_overloaded: bool,
+    /// Whether its leaders have recently run a script whose keys a split would separate.
+    pub has_spanning_scripts: bool,
     /// Its size, if it should move to this node, but does not fit into the memory yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_memory_bytes: Option<u64>,
@@ -541,6 +545,9 @@ pub struct ReplicaStatus {
     /// The last command since the start of the node that shards would have refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unshardable: Option<RecentCommand>,
+    /// The last script since then whose keys a split would separate, or has separated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spanning_script: Option<RecentScript>,
     /// Whether its data differs from the leader's.
     pub has_diverged: bool,
     /// Whether it takes no entries or updates, because its node is full.
@@ -794,4 +801,16 @@ pub struct RecentCommand {
     /// In uppercase.
     pub name: String,
     pub unix_s: u64,
+}
+
+/// A run of a script.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RecentScript {
+    pub unix_s: u64,
+    /// Whether it has run across shards.
+    pub is_separated: bool,
+    /// Its command for all keys, in uppercase, if it has used one.
+    pub command: Option<String>,
+    /// The text with which all its keys begin. Only `root` gets it.
+    pub prefix: Option<String>,
 }

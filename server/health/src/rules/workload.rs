@@ -4,6 +4,7 @@ use super::{names, warning_if};
 use crate::cluster::Cluster;
 use crate::finding::{Finding, Kind, Severity};
 use crate::keyspace::Keyspace;
+use crate::spanning_scripts::SpanningScripts;
 use crate::status::SagaStatus;
 use crate::text::{bytes, counted, list, time};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
@@ -17,6 +18,8 @@ const HOT_SHARD_FACTOR: u64 = 4;
 const HOT_KEY_PERCENT: u64 = 30;
 /// A split usually takes less than a second.
 const SPLIT_STUCK_S: u64 = 60;
+/// A script that has run across shards is shown for this long.
+const SEPARATED_SHOWN_S: u64 = 600;
 const BUCKET_SLOTS: u16 = 64;
 /// History that was never compacted counts from either of these on.
 const UNCOMPACTED_REVISIONS: i64 = 10_000;
@@ -32,7 +35,8 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
         let found = [
             stuck_split(cluster, keyspace),
             large_shards(keyspace),
-            hot_bucket(keyspace).or_else(|| hot_shards(keyspace)),
+            spanning_scripts(cluster, keyspace),
+            hot_bucket(keyspace).or_else(|| hot_shards(keyspace)).or_else(|| overload(keyspace)),
             hot_key(keyspace),
             history(keyspace),
             leases(cluster, keyspace),
@@ -101,6 +105,44 @@ fn large_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
                 "shows large keys: divide them, or give fewer keys the same {tag}",
             )
     })
+}
+
+/// Some applications want scripts across shards, and others never grow. So this is a note.
+fn spanning_scripts(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> {
+    let Keyspace { name, declaration, .. } = keyspace;
+    let reports = keyspace.reports.iter().map(|(_, report)| *report);
+    let scripts = SpanningScripts::find(reports, cluster.unix_s)?;
+    let max = declaration.split_len_bytes();
+    let large = keyspace
+        .numbers(|shard| shard.newest.replica.as_ref().is_some_and(|own| own.len_bytes > max));
+
+    let problem = if scripts.separated_s_ago().is_some_and(|ago_s| ago_s < SEPARATED_SHOWN_S) {
+        format!("Scripts in {name} use keys of several shards, which makes them slow.")
+    } else if declaration.splits_by_itself() && !large.is_empty() {
+        let part = keyspace.part(&large);
+        format!("{part} is larger than {}, but its scripts prevent a split.", bytes(max))
+    } else {
+        return None;
+    };
+    let finding =
+        Finding::new(Kind::ScriptsSpanSlots, Severity::Note, problem).impact(scripts.effect()).fix(
+            "quorate status --check",
+            "as root: shows the keys: give them the same {tag}, or a keyspace of their own",
+        );
+    Some(Finding { key: scripts.keys(), ..finding })
+}
+
+/// Only a measurement shows whether more shards help, so the operator decides.
+fn overload(keyspace: &Keyspace<'_>) -> Option<Finding> {
+    let shard = keyspace.shards.iter().find(|shard| shard.newest.is_overloaded)?.number;
+    let problem = format!("{} keeps its leader busy.", keyspace.part(&[shard]));
+    let finding = Finding::new(Kind::HotShard, Severity::Note, problem)
+        .impact("Its keys are limited by the speed of one CPU core.")
+        .fix(
+            format!("quorate keyspace split {} --shard {shard}", keyspace.name),
+            "helps if the nodes have idle cores; shards never merge",
+        );
+    Some(finding.shards(vec![shard]))
 }
 
 fn hot_bucket(keyspace: &Keyspace<'_>) -> Option<Finding> {

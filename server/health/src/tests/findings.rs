@@ -232,6 +232,20 @@ const CASES: &[Case] = &[
         },
         "note shard-too-large players",
     ),
+    (|world| world.shards(1, 1).for_each(|shard| shard.has_spanning_scripts = true), ""),
+    (
+        |world| {
+            world.replica(1, 1).len_bytes = 2 * GB;
+            world.shards(1, 1).for_each(|shard| shard.has_spanning_scripts = true);
+        },
+        "note scripts-span-slots players",
+    ),
+    (|world| run_across_shards(world, 10), "note scripts-span-slots players"),
+    (|world| run_across_shards(world, 600), ""),
+    (
+        |world| world.shards(1, 4).for_each(|shard| shard.is_overloaded = true),
+        "note hot-shard players",
+    ),
     (|world| use_key(world, 1, 100), ""),
     (|world| use_key(world, 1, 600), "warning hot-key players"),
     (|world| use_key(world, 0, 200), "note hot-key default"),
@@ -383,6 +397,15 @@ fn begin_job(world: &mut World, idle_s: u64) {
 fn begin_load(world: &mut World) {
     begin_job(world, 0);
     world.statuses.iter_mut().for_each(|status| status.jobs[0].is_load = true);
+}
+
+fn run_across_shards(world: &mut World, ago_s: u64) {
+    let script = crate::status::RecentScript {
+        unix_s: NOW_S - ago_s,
+        is_separated: true,
+        ..Default::default()
+    };
+    world.replica(1, 1).spanning_script = Some(script);
 }
 
 fn begin_split(world: &mut World, lasted_s: u64) {

@@ -4,7 +4,8 @@ use super::names::Names;
 use quorate_driver::{AutoCompaction, Handle, Keyspace, ShardHandle};
 use quorate_health::status::{
     CatchUp, DeletedReplica, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus,
-    RecentCommand, ReplicaDamage, ReplicaStatus, ShardStatus, SplitStatus, UserConnections,
+    RecentCommand, RecentScript, ReplicaDamage, ReplicaStatus, ShardStatus, SplitStatus,
+    UserConnections,
 };
 use quorate_kv::AlarmKind;
 use quorate_membership::{ClusterMetadata, KeyspaceState};
@@ -118,6 +119,12 @@ fn data(keyspace: &Keyspace, shard: &ShardHandle) -> ReplicaStatus {
             name: last.command.to_uppercase(),
             unix_s: last.at_ms.unsigned_abs() / 1000,
         }),
+        spanning_script: status.spanning_script.map(|last| RecentScript {
+            unix_s: last.at_ms.unsigned_abs() / 1000,
+            is_separated: last.is_separated,
+            command: last.command.map(str::to_uppercase),
+            prefix: Some(last.prefix().escape_ascii().to_string()),
+        }),
         has_diverged: shard.diverged().is_some(),
         damage: damage(keyspace, shard),
         ..Default::default()
@@ -166,6 +173,7 @@ fn with_leader(
         ..data(keyspace, shard)
     };
 
+    let usage = list.usage.get(&status.group).copied().unwrap_or_default();
     ShardStatus {
         number: status.group.0 - keyspace.id().0,
         leader: status.leader.map(|id| names.of(id)),
@@ -173,7 +181,9 @@ fn with_leader(
         outgoing_voters: names.all(members.outgoing().iter().copied()),
         learners: names.all(members.learners().iter().copied()),
         moving_to: names.all(moving_to),
-        hot_bucket: list.usage.get(&status.group).and_then(|usage| usage.hot_bucket),
+        hot_bucket: usage.hot_bucket,
+        is_overloaded: usage.is_overloaded(),
+        has_spanning_scripts: usage.has_spanning_scripts,
         awaited_memory_bytes: list
             .usage
             .get(&status.group)

@@ -110,6 +110,7 @@ pub use rights::{Rights, Span};
 pub use scope::Unshardable;
 pub use shards::element_move::{ElementMove, MoveDecision};
 pub use shards::in_shard::{WHOLE_VALUES_MAX_BYTES, too_large};
+pub use shards::key_span::SpanningScript;
 pub use shards::shard_request::{
     BarrierRequest, CrossShardTransaction, Decision, DryRun, DryRunInput, LockId, SESSION_LOST,
     ShardRequest, ShardResponse, Step, Vote,

@@ -3,6 +3,7 @@
 use crate::call::RemoteCall;
 use crate::databases::slot::{SLOTS, has_tag, slot};
 use crate::refusal::Refusal;
+use crate::shards::key_span::{KeySpan, SpanningScript};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,6 +18,7 @@ pub(crate) struct KeyScope {
     /// The first thing that a script has lacked.
     missing: Option<Refusal>,
     unshardable: Cell<Option<Unshardable>>,
+    spanning_script: Option<SpanningScript>,
 }
 
 /// A command that has worked only because its keyspace has no shards. The newer one is the greater
@@ -113,6 +115,17 @@ impl KeyScope {
 
     pub(crate) fn unshardable(&self) -> Option<Unshardable> {
         self.unshardable.get()
+    }
+
+    /// A script has ended.
+    pub(crate) fn note_script(&mut self, at_ms: i64, span: &KeySpan) {
+        if let Some(script) = span.judge(self, at_ms) {
+            self.spanning_script = Some(script);
+        }
+    }
+
+    pub(crate) fn spanning_script(&self) -> Option<SpanningScript> {
+        self.spanning_script
     }
 
     pub(crate) fn take_missing(&mut self) -> Option<Refusal> {

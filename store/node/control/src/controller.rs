@@ -32,8 +32,6 @@ pub struct Options {
     pub restore_limits: RestoreLimits,
     /// It differs between nodes and starts.
     pub seed: u64,
-    /// The CPU cores of the node.
-    pub cores: usize,
 }
 
 /// The decisions of one node.
@@ -43,7 +41,6 @@ pub struct Controller {
     /// The survey that the next decision about a member or a purge waits for, and until when.
     survey: Option<(CallId, Time)>,
     policy: ShardPolicy,
-    cores: usize,
     jobs: Jobs,
     upkeep_at: Time,
     observe_at: Time,
@@ -70,7 +67,6 @@ impl Controller {
             retirements: Retirements::default(),
             survey: None,
             policy: ShardPolicy::default(),
-            cores: options.cores,
             jobs: Jobs::new(options.seed, options.index_gap, options.restore_limits),
             upkeep_at: now,
             check_backup_at: now,
@@ -233,7 +229,6 @@ impl Controller {
             leads_list: cluster.leads,
             silent: list.voters().filter(|id| !cluster.liveness.responds(*id)).collect(),
             rooms: &cluster.rooms,
-            cores: self.cores,
         };
 
         for proposal in self.policy.step(now, &surroundings, shards) {

@@ -442,7 +442,7 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
         let mib = plan.keyspace.split_len_bytes() >> 20;
         let _ = writeln!(
             out,
-            "The data starts with {shards} {noun}. Each shard is on {nodes} nodes, and splits above {mib} MiB or under load."
+            "The data starts with {shards} {noun}. Each shard is on {nodes} nodes, and splits above {mib} MiB."
         );
     } else if let Some(nodes) = replicas {
         let _ = writeln!(out, "The data has {shards} shards, each on {nodes} nodes.");

@@ -38,7 +38,7 @@ layout! {
         77 = MarkFull { ids },
     }
     struct ClusterVersion(number)
-    struct Usage { len_bytes, busy_permille, hot_bucket }
+    struct Usage { len_bytes, busy_permille, hot_bucket, has_spanning_scripts }
     struct CatalogChange { version, first_candidate, keyspaces, job, members, silent }
     struct CatalogEntry {
         declaration, state, shards, splits, splitting, has_leader, is_placeable, leader_region,
@@ -169,7 +169,12 @@ mod tests {
         check(&MemberCommand::Abandon { id }, &[&[71, 0xac, 0x02]]);
         check(&MemberCommand::Update { id, peer_urls: urls }, &[&[63, 0xac, 0x02, 1, 1, b'u']]);
         check(&MemberCommand::Promote { id }, &[&[64, 0xac, 0x02]]);
-        let usage = crate::Usage { len_bytes: 9, busy_permille: 70, hot_bucket: Some(3) };
+        let usage = crate::Usage {
+            len_bytes: 9,
+            busy_permille: 70,
+            hot_bucket: Some(3),
+            has_spanning_scripts: true,
+        };
         check(
             &MemberCommand::Report { shards: [(GroupId(5), usage)].into() },
             &[&[59, 1, 5, 9, 70, 1, 3]],

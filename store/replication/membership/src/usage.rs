@@ -9,9 +9,20 @@ pub struct Usage {
     pub busy_permille: u16,
     /// The bucket with most of the requests, if the leader is too busy. No split helps it.
     pub hot_bucket: Option<u8>,
+    /// Whether scripts have recently used keys that a split would separate, or has separated. Its
+    /// keyspace then does not split by itself.
+    pub has_spanning_scripts: bool,
 }
 
 impl Usage {
     /// A smaller shard counts as this large.
     pub const LEN_MIN_BYTES: u64 = 1 << 20;
+    /// From this load on, a leader is at its limit. Its node needs the rest of the core to receive
+    /// and replicate the requests.
+    pub const OVERLOADED_PERCENT: u16 = 60;
+
+    #[must_use]
+    pub fn is_overloaded(&self) -> bool {
+        self.busy_permille >= 10 * Usage::OVERLOADED_PERCENT
+    }
 }

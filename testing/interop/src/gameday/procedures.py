@@ -251,7 +251,7 @@ def restore_cluster(cluster):
 @procedure(refusal_if_degraded=r"does not respond|is down", once=True)
 def split(cluster):
     """Doubles the shards of the bank."""
-    cluster.operate("quorate keyspace split bank --shards 6 --timeout 120s")
+    cluster.operate("quorate keyspace split bank --shards 6 --yes --timeout 120s")
     until("the keyspace has 6 shards", lambda: len(cluster.keyspace("bank")["shards"]) == 6)
 
 

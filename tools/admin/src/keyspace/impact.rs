@@ -5,7 +5,7 @@ use crate::api::Api;
 use quorate_command::output::counted;
 use quorate_health::status::NodeStatus;
 use quorate_health::text::{bytes, time};
-use quorate_health::{Health, KeyspaceHealth, assess};
+use quorate_health::{Health, KeyspaceHealth, SpanningScripts, assess};
 use quorate_management::KeyspaceInfo;
 use quorate_node::declaration::{Keyspace, Strength};
 use std::collections::BTreeMap;
@@ -79,7 +79,18 @@ impl Impact {
             );
             risks.push(self.unshardable(name));
         }
+        if now.may_split() && (!was.may_split() || now.shard_count() > was.shard_count()) {
+            risks.extend(self.spanning_scripts(name));
+        }
         risks
+    }
+
+    /// What more shards would do to the scripts of the keyspace `name`. `None`: no known harm.
+    pub fn spanning_scripts(&self, name: &str) -> Option<String> {
+        let reports = self.statuses.iter().filter_map(|status| status.keyspace(name));
+        let scripts = SpanningScripts::find(reports, self.health.unix_s)?;
+        let keys = scripts.keys().map(|keys| format!(" Its keys: {keys}.")).unwrap_or_default();
+        Some(scripts.effect() + &keys)
     }
 
     /// What happens if the data of the keyspace `name` is too large for the declaration `now`.

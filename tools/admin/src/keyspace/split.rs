@@ -1,9 +1,11 @@
 //! `quorate keyspace split`.
 
 use super::change::Alter;
+use super::impact::Impact;
 use super::{name, refused};
 use crate::api::Api;
 use quorate_command::args::duration;
+use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use quorate_management::KeyspaceInfo;
@@ -21,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
   quorate keyspace split players --shards 8
 
 The keyspace must declare Redis data, and `shards` or `replicas`. A linearizable one with `replicas` also splits by \
-itself when it is large or busy. An eventual one is copied into more shards, as by `quorate keyspace alter --shards`. \
+itself when it is large. The command asks first if scripts use keys that a split would separate. An eventual one is copied into more shards, as by `quorate keyspace alter --shards`. \
 Each shard costs CPU time. With --shards, you can interrupt and repeat the command.")]
 pub struct Args {
     /// Name of the keyspace
@@ -36,6 +38,8 @@ pub struct Args {
     /// Stop waiting for a split after this time, with exit code 4. That split continues
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2m")]
     wait: Duration,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 impl Args {
@@ -47,6 +51,14 @@ impl Args {
         if !has_enough && was.declaration.is_sharded() && !was.declaration.level.has_leader() {
             return self.convert(api, was, json).await;
         }
+        if !has_enough
+            && !self.confirmation.yes
+            && was.declaration.may_split()
+            && let Some(risk) = Impact::fetch(api).await.spanning_scripts(name)
+        {
+            self.confirmation.ask(&format!("{risk}\nShards never merge."))?;
+        }
+
         let id = was.id;
         let mut now = self.completed(api, id).await?;
         let mut has_split = false;

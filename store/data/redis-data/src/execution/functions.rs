@@ -57,8 +57,9 @@ pub(crate) fn call(
     script::charge_copies(edit)?;
     let mut seeds = edit.view().rng();
     let call = ScriptArguments { keys, arguments, seed: seeds.next_u64() };
-    let ran =
-        script::run(edit, seeds, rules, |interpreter, host| interpreter.call(name, &call, host));
+    let ran = script::run(edit, keys, seeds, rules, |interpreter, host| {
+        interpreter.call(name, &call, host)
+    });
     Ok(ran.unwrap_or_else(|refusal| refusal))
 }
 

@@ -21,6 +21,7 @@ use crate::pubsub::{CHANNEL_RESERVED, SENTINEL_CHANNEL};
 use crate::refusal::{self, Refusal};
 use crate::rights::Rights;
 use crate::scope::KeyScope;
+use crate::shards::key_span::KeySpan;
 use crate::spec::flag::NOSCRIPT;
 use crate::spec::{BlockingResult, CommandResult, Group, Script as Kind};
 use crate::table;
@@ -172,7 +173,7 @@ fn run_one(
     charge_copies(edit)?;
     let mut seeds = edit.view().rng();
     let call = ScriptArguments { keys, arguments, seed: seeds.next_u64() };
-    run(edit, seeds, rules, |interpreter, host| interpreter.scripts.run(script, &call, host))
+    run(edit, keys, seeds, rules, |interpreter, host| interpreter.scripts.run(script, &call, host))
 }
 
 /// Charges the start of a script. The interpreter copies its arguments.
@@ -191,17 +192,21 @@ pub(crate) fn split_keys(count: i64, all: &[Bytes]) -> Result<(&[Bytes], &[Bytes
     Ok(all.split_at(count))
 }
 
-/// Runs a script with `work`.
+/// Runs a script with `work`. `keys` are those that it declares.
 ///
 /// # Errors
 /// The reply, if the script was stopped or needs keys of other shards. All its changes are undone
 /// then.
 pub(crate) fn run(
     edit: &mut Edit<'_>,
+    keys: &[Bytes],
     seeds: Rng,
     rules: Rules,
     work: impl FnOnce(&mut Interpreter, Box<dyn Host>) -> Ran,
 ) -> Result<Reply, Reply> {
+    let mut span = KeySpan::default();
+    keys.iter().for_each(|key| span.add(key));
+
     edit.atomically(|edit| {
         // The host owns the dataset while the script runs, and returns it afterward.
         let mut interpreter = std::mem::take(edit.dataset.interpreter());
@@ -213,6 +218,7 @@ pub(crate) fn run(
             seeds,
             rules,
             missing: Vec::new(),
+            span,
             steps: 0,
             reported: Vec::new(),
         };
@@ -228,6 +234,8 @@ pub(crate) fn run(
             edit.dataset.scope_mut().note_missing(Refusal::MissingKeys(commands.missing));
             return Err(missing_keys());
         }
+        edit.dataset.scope_mut().note_script(edit.now.0, &commands.span);
+
         edit.budget().check()?;
         let reply = result?;
         edit.budget().allocate(reply.memory_bytes())?;
@@ -261,6 +269,7 @@ struct Commands {
     rules: Rules,
     /// The keys of other shards that it has tried to access.
     missing: Vec<(u16, Bytes)>,
+    span: KeySpan,
     /// The work of the last command.
     steps: u64,
     /// The names of the flushes that it has reported.
@@ -363,9 +372,11 @@ impl Commands {
             return refusal;
         }
 
+        command.keys().for_each(|key| self.span.add(key));
         if command.first_key().is_none() {
-            self.dataset.scope().note_unshardable(self.now.0, spec.name);
+            self.span.add_all(spec.name);
         }
+
         if let Some(resource_limit) = self.rules.resource_limit.filter(|_| spec.may_take_memory()) {
             return resource_limit.refusal();
         }
@@ -508,7 +519,8 @@ fn all_shards(scope: &KeyScope, command: &Command) -> Option<Reply> {
             ));
         }
     }
-    (scope.is_limited() && command.keys().next().is_none()).then(|| {
+    let has_all_keys = !scope.is_partial() && !scope.is_dry_run();
+    (!has_all_keys && command.first_key().is_none()).then(|| {
         let name = command.spec.name.to_uppercase();
         Reply::error(format!("ERR '{name}' concerns all shards of this keyspace: use it outside of scripts (docs/reference/limits.md)"))
     })

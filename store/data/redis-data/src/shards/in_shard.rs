@@ -20,6 +20,7 @@ use crate::dataset::Dataset;
 use crate::refusal::Refusal;
 use crate::scope::{Key, Unshardable};
 use crate::shards::element_move::{ElementMove, MoveDecision};
+use crate::shards::key_span::SpanningScript;
 use crate::spec::{BlockingResult, Keys};
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -124,6 +125,12 @@ impl Dataset {
     #[must_use]
     pub fn unshardable(&self) -> Option<Unshardable> {
         self.scope().unshardable()
+    }
+
+    /// The last script on this replica whose keys a split would separate, or has separated.
+    #[must_use]
+    pub fn spanning_script(&self) -> Option<SpanningScript> {
+        self.scope().spanning_script()
     }
 
     /// In a keyspace without shards, records whether a command is too large for one with shards.

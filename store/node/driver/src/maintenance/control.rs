@@ -142,13 +142,11 @@ async fn write(
 
 /// Runs until it is dropped.
 pub async fn run(node: Handle, seed: u64) {
-    let cores = quorate_os::cores();
     let options = Options {
         repair_after: node.repair_after(),
         index_gap: INDEX_GAP,
         restore_limits: RestoreLimits::DEFAULT,
         seed,
-        cores,
     };
     let mut controller = Box::new(Controller::new(node.inner.clock.now(), options));
     let mut in_force = node.inner.in_force.subscribe();
@@ -227,8 +225,7 @@ async fn propose(node: &Handle, command: MemberCommand, notice: Option<Notice>) 
         }
         Some(Notice::Split { keyspace, at, usage }) => {
             let len_bytes = usage.len_bytes;
-            let busy_permille = usage.busy_permille;
-            tracing::info!(keyspace, new_shard = at, len_bytes, busy_permille, "splitting a shard");
+            tracing::info!(keyspace, new_shard = at, len_bytes, "splitting a shard");
         }
         Some(Notice::Job { id, phase, note }) => {
             // tidy: allow(debug) a phase is one word

@@ -1,6 +1,6 @@
 //! Measures how busy the state machine of a shard is, and with which buckets.
 
-use quorate_node::shard_policy::{Load, Sample};
+use quorate_node::shard_policy::Load;
 use quorate_node::{MachineInput, RedisRequest, ToMachine};
 use quorate_types::{Lock, Rng, Time};
 use std::sync::Mutex;
@@ -10,8 +10,8 @@ use std::time::Duration;
 pub struct LoadMeter(Mutex<Load>);
 
 impl LoadMeter {
-    /// The keys of a random command in a batch of requests.
-    pub fn sample(now: Time, input: &MachineInput) -> Option<Sample> {
+    /// The bucket of a random command in a batch of requests.
+    pub fn sample(now: Time, input: &MachineInput) -> Option<u8> {
         let MachineInput::Redis { message: ToMachine::Execute { requests }, .. } = input else {
             return None;
         };
@@ -19,12 +19,12 @@ impl LoadMeter {
     }
 
     /// Like [`LoadMeter::sample`], for requests that are not part of an input.
-    pub fn sample_of(now: Time, requests: &[RedisRequest]) -> Option<Sample> {
-        Sample::draw(&mut Rng::new(now.0), requests)
+    pub fn sample_of(now: Time, requests: &[RedisRequest]) -> Option<u8> {
+        Load::sample(&mut Rng::new(now.0), requests)
     }
 
     /// Records one step of the machine.
-    pub fn note(&self, took: Duration, sample: Option<Sample>) {
+    pub fn note(&self, took: Duration, sample: Option<u8>) {
         self.0.hold().note(took, sample);
     }
 

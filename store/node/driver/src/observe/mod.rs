@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `audit`, `responses`, `client_meters`, `usage`, `password_uses` | requests of clients | their connections |
 //! | `meters`, `wait_times` | durations and traffic | each thread that waits or sends |
-//! | `load_meter` | the load of a shard, for splits | the thread that runs its state machine |
+//! | `load_meter` | the load of a shard, for its placement | the thread that runs its state machine |
 //! | `round_trips`, `traced` | heartbeats and traced requests | the executor that owns them |
 //! | `peer_monitor` | the failure detector and the links | mostly the first executor |
 //! | `history` | one sample of each member per second | the first executor |

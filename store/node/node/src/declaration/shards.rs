@@ -42,7 +42,7 @@ impl Keyspace {
         self.is_sharded() && self.level.has_leader()
     }
 
-    /// Whether its shards split when they are large or busy. Without `replicas`, all nodes have all
+    /// Whether its shards split when they are large. Without `replicas`, all nodes have all
     /// shards, so they split only on command.
     #[must_use]
     pub fn splits_by_itself(&self) -> bool {

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 /// Load is the mean of such a period.
 const PERIOD: Duration = Duration::from_secs(60);
-/// From this load on, a shard should split. The node needs the rest of the core to receive and
-/// replicate its requests.
-const OVERLOADED_PERCENT: u16 = 60;
+/// A shard counts as having scripts that span its halves for this long after the last one. Some
+/// applications run theirs once a night.
+pub const SPANNING_SCRIPTS_KEPT: Duration = Duration::from_secs(25 * 3600);
 /// A smaller load counts as none, and a smaller change is not reported.
 const LOAD_MIN_PERMILLE: u16 = 3;
 /// A load is reported if it has changed by one part in this many.
@@ -26,8 +26,6 @@ const CORRECTION: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(
 /// With fewer samples, a few slow commands cause the load, and it is unknown whether a split would
 /// help.
 const SAMPLES_MIN: u64 = 32;
-/// Further keys of a request would cost time, and rarely change its sample.
-const SAMPLED_KEYS_MAX: usize = 8;
 
 /// A shard with `replicas` that this node leads.
 #[derive(Clone, Default, Debug)]
@@ -39,6 +37,8 @@ pub struct Observation {
     /// Whether it still moves, shares pages with its other half, or has a memory limit and uneven
     /// halves.
     pub must_stay_whole: bool,
+    /// When this replica has last run a script whose keys a split would separate.
+    pub spanning_script_ms: Option<i64>,
 }
 
 impl Observation {
@@ -60,6 +60,7 @@ impl Observation {
             len_bytes: data.memory_bytes,
             load,
             must_stay_whole,
+            spanning_script_ms: data.spanning_script.map(|script| script.at_ms),
         })
     }
 }
@@ -70,51 +71,29 @@ pub struct Load {
     pub busy: Duration,
     /// A random part of the requests, counted by their buckets.
     pub samples: BTreeMap<u8, u64>,
-    /// How many of them use keys of several buckets together. A split can make these many times
-    /// slower.
-    pub joint_samples: u64,
-}
-
-/// The keys of one request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Sample {
-    bucket: u8,
-    is_joint: bool,
-}
-
-impl Sample {
-    /// Looks at a random request, and in a pipeline at a random command. `None` if that has no key.
-    pub fn draw(rng: &mut Rng, requests: &[RedisRequest]) -> Option<Sample> {
-        let mut below = |count: usize| rng.below(count.max(1) as u64) as usize;
-        let commands = match &requests.get(below(requests.len()))?.body {
-            ShardRequest::Commands(commands) => {
-                std::slice::from_ref(commands.get(below(commands.len()))?)
-            }
-            ShardRequest::Transaction { commands, .. } => commands,
-            across_shards => {
-                let key = across_shards.client_commands()?.find_map(Command::first_key)?;
-                return Some(Sample { bucket: bucket(key), is_joint: true });
-            }
-        };
-        let mut buckets =
-            commands.iter().flat_map(Command::keys).take(SAMPLED_KEYS_MAX).map(|key| bucket(key));
-        let first = buckets.next()?;
-        Some(Sample { bucket: first, is_joint: buckets.any(|other| other != first) })
-    }
 }
 
 impl Load {
-    /// Records one step of the state machine.
-    pub fn note(&mut self, took: Duration, sample: Option<Sample>) {
-        self.busy += took;
-        if let Some(Sample { bucket, is_joint }) = sample {
-            *self.samples.entry(bucket).or_default() += 1;
-            self.joint_samples += u64::from(is_joint);
-        }
+    /// The bucket of a random request, and in a pipeline that of a random command. `None` if that
+    /// has no key.
+    pub fn sample(rng: &mut Rng, requests: &[RedisRequest]) -> Option<u8> {
+        let mut below = |count: usize| rng.below(count.max(1) as u64) as usize;
+        let key = match &requests.get(below(requests.len()))?.body {
+            ShardRequest::Commands(commands) => commands.get(below(commands.len()))?.first_key(),
+            ShardRequest::Transaction { commands, .. } => {
+                commands.iter().find_map(Command::first_key)
+            }
+            across_shards => across_shards.client_commands()?.find_map(Command::first_key),
+        };
+        key.map(|key| bucket(key))
     }
 
-    fn is_mostly_joint(&self) -> bool {
-        2 * self.joint_samples > self.samples.values().sum()
+    /// Records one step of the state machine.
+    pub fn note(&mut self, took: Duration, sample: Option<u8>) {
+        self.busy += took;
+        if let Some(bucket) = sample {
+            *self.samples.entry(bucket).or_default() += 1;
+        }
     }
 }
 
@@ -127,11 +106,20 @@ pub(super) struct Led {
     last: Option<(u16, Load)>,
     /// Since when it is smaller, and less busy, than recorded.
     declines: [Option<Time>; 2],
+    /// The last [`Observation::spanning_script_ms`], and since when there has been no newer one.
+    spanning_script: (Option<i64>, Time),
 }
 
 impl Led {
     pub fn new(now: Time, buckets: Range<u16>) -> Led {
-        Led { buckets, since: now, period: (now, Load::default()), last: None, declines: [None; 2] }
+        Led {
+            buckets,
+            since: now,
+            period: (now, Load::default()),
+            last: None,
+            declines: [None; 2],
+            spanning_script: (None, now),
+        }
     }
 
     pub fn buckets(&self) -> Range<u16> {
@@ -162,24 +150,31 @@ impl Led {
             }
             usage.hot_bucket = self.overload().and_then(hot_bucket);
         }
+        usage.has_spanning_scripts = self.has_spanning_scripts(now, shard, recorded);
         usage
     }
 
-    /// Whether its leader was too busy in the last period, with requests that splits can divide.
-    pub fn is_overloaded(&self) -> bool {
-        self.overload().is_some_and(|load| hot_bucket(load).is_none() && !load.is_mostly_joint())
+    /// A new leader has not seen the scripts of earlier ones, so it keeps what they have recorded.
+    fn has_spanning_scripts(&mut self, now: Time, shard: &Observation, recorded: Usage) -> bool {
+        let (newest_ms, quiet_since) = &mut self.spanning_script;
+        if shard.spanning_script_ms.is_some() && shard.spanning_script_ms != *newest_ms {
+            *newest_ms = shard.spanning_script_ms;
+            *quiet_since = now;
+        }
+        (newest_ms.is_some() || recorded.has_spanning_scripts)
+            && now.since(*quiet_since) < SPANNING_SCRIPTS_KEPT
     }
 
     fn overload(&self) -> Option<&Load> {
         let (permille, load) = self.last.as_ref()?;
-        (*permille >= 10 * OVERLOADED_PERCENT && load.samples.values().sum::<u64>() >= SAMPLES_MIN)
+        (*permille >= 10 * Usage::OVERLOADED_PERCENT
+            && load.samples.values().sum::<u64>() >= SAMPLES_MIN)
             .then_some(load)
     }
 
     fn add(&mut self, now: Time, more: &Load) {
         let (begun_at, load) = &mut self.period;
         load.busy += more.busy;
-        load.joint_samples += more.joint_samples;
         more.samples
             .iter()
             .for_each(|(bucket, count)| *load.samples.entry(*bucket).or_default() += count);

@@ -4,8 +4,9 @@
 //! expensive, so neither may follow a short peak.
 //!
 //! **Idea:** each node observes the shards that it leads. It reports their usage to the list of
-//! members: growth soon, and a decline late. It proposes a split if that lets other nodes or cores
-//! take bytes or load. The leader of the list proposes moves once the reports have settled.
+//! members: growth soon, and a decline late. It proposes a split if that lets other nodes take
+//! bytes, and separates no keys that scripts use together. The leader of the list proposes moves
+//! once the reports have settled.
 //!
 //! **Invariant:** while sizes, load and members stay the same, it proposes nothing. No guarantee
 //! depends on it, and each proposal may be lost or late.
@@ -17,7 +18,7 @@ mod tests;
 use crate::declaration::{Declarations, Keyspace};
 use crate::room::{Growth, Rooms};
 use led::Led;
-pub use led::{Load, Observation, Sample};
+pub use led::{Load, Observation, SPANNING_SCRIPTS_KEPT};
 use quorate_membership::{ClusterMetadata, MemberCommand, Usage};
 use quorate_types::{GroupId, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,8 +42,6 @@ pub struct Surroundings<'a> {
     pub silent: BTreeSet<NodeId>,
     /// A split needs room on the replicas of its shard.
     pub rooms: &'a Rooms,
-    /// The CPU cores of this node.
-    pub cores: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -95,6 +94,10 @@ impl ShardPolicy {
             let is_reported = entry.groups(id).any(|group| list.usage.contains_key(&group));
             let halves = entry.pending_split(id).map(<[GroupId; 2]>::from);
 
+            // Keys without a tag are in all shards, so the scripts of one shard speak for all.
+            let mut usages = entry.groups(id).filter_map(|group| list.usage.get(&group));
+            let mut has_spanning_scripts = usages.any(|usage| usage.has_spanning_scripts);
+
             let mut due = Vec::new();
             for shard in shards
                 .iter()
@@ -116,11 +119,9 @@ impl ShardPolicy {
                     news.insert(shard.group, usage);
                 }
 
-                let is_large = shard.len_bytes > keyspace.split_len_bytes()
+                has_spanning_scripts |= usage.has_spanning_scripts;
+                let is_due = shard.len_bytes > keyspace.split_len_bytes()
                     && cluster.has_spare_nodes(keyspace);
-                let is_due = is_large
-                    || led.is_overloaded()
-                        && (cluster.has_room_for(usage) || cluster.has_cores_for(usage));
                 let at = entry.shard_set().middle(shard.group.number());
                 if let Some(at) = at
                     && is_due
@@ -133,6 +134,7 @@ impl ShardPolicy {
 
             // A keyspace splits one shard at a time, the largest first.
             if entry.splitting.is_none()
+                && !has_spanning_scripts
                 && cluster.declarations.has_room_for_shard()
                 && let Some((at, usage)) = due.into_iter().max_by_key(|(_, usage)| usage.len_bytes)
             {
@@ -188,31 +190,5 @@ impl Surroundings<'_> {
 
     fn has_spare_nodes(&self, keyspace: &Keyspace) -> bool {
         keyspace.replicas.is_some_and(|replicas| self.holders().count() > replicas.into())
-    }
-
-    /// Whether this node could execute twice the load of a shard. Clients and peers need half of
-    /// its cores.
-    fn has_cores_for(&self, shard: Usage) -> bool {
-        let placed =
-            self.list.shards_placed_on(self.me).filter_map(|group| self.list.usage.get(&group));
-        let all: usize = placed.map(|usage| usize::from(usage.busy_permille)).sum();
-        let busy = usize::from(shard.busy_permille);
-        all.max(busy) + busy <= self.cores * 1000 / 2
-    }
-
-    /// Whether another node would still be clearly less busy than this one is now, with half of a
-    /// shard.
-    fn has_room_for(&self, shard: Usage) -> bool {
-        let load = |id: NodeId| -> u64 {
-            let leads = |group: GroupId| {
-                self.list.placement(group).is_some_and(|placement| placement.leader == id)
-            };
-            let led = self.list.usage.iter().filter(|(group, _)| leads(**group));
-            led.map(|(_, usage)| u64::from(usage.busy_permille)).sum()
-        };
-        let busy = u64::from(shard.busy_permille);
-        let own = load(self.me).max(busy);
-        self.holders()
-            .any(|id| id != self.me && !self.silent.contains(&id) && load(id) + busy * 3 / 4 <= own)
     }
 }

@@ -2,10 +2,9 @@
 
 use super::{Load, Observation, Proposal, ShardPolicy, Surroundings};
 use crate::declaration::{Change, Data, Declarations, Keyspace};
-use crate::{Origin, RedisRequest, Room, Rooms};
+use crate::{Room, Rooms};
 use quorate_membership::{ClusterMetadata, Member, MemberCommand};
-use quorate_redis_data::{Command, ShardRequest};
-use quorate_types::{GroupId, NO_WAITER, NodeId, Rng, ShardSet, Time};
+use quorate_types::{GroupId, NodeId, Rng, ShardSet, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +21,7 @@ struct World {
     silent: BTreeSet<NodeId>,
     must_stay_whole: bool,
     rooms: Rooms,
-    cores: usize,
-    joint_percent: u64,
+    spanning_script_ms: Option<i64>,
 }
 
 fn member(id: u64) -> Member {
@@ -59,13 +57,15 @@ impl World {
         };
         let samples: BTreeMap<u8, u64> = buckets().map(|(at, (_, ms))| (at, ms)).collect();
         let all: u64 = samples.values().sum();
-        let load = Load {
-            busy: Duration::from_millis(all),
-            samples,
-            joint_samples: all * self.joint_percent / 100,
-        };
+        let load = Load { busy: Duration::from_millis(all), samples };
         let len_bytes = buckets().map(|(_, (mib, _))| mib << 20).sum();
-        Observation { group, len_bytes, load, must_stay_whole: self.must_stay_whole }
+        Observation {
+            group,
+            len_bytes,
+            load,
+            must_stay_whole: self.must_stay_whole,
+            spanning_script_ms: self.spanning_script_ms,
+        }
     }
 
     /// Returns the number of proposals.
@@ -88,15 +88,7 @@ impl World {
         let led = list.groups.keys().filter(|group| list.placement(**group).unwrap().leader == me);
         let led: Vec<_> = led.map(|group| self.observe(*group)).collect();
         let declarations = &Declarations::of_catalog(&list.catalog).unwrap();
-        let cluster = Surroundings {
-            me,
-            list,
-            declarations,
-            leads_list: me.0 == 1,
-            silent,
-            rooms,
-            cores: self.cores,
-        };
+        let cluster = Surroundings { me, list, declarations, leads_list: me.0 == 1, silent, rooms };
         let proposals = self.policies.entry(me).or_default().step(self.now, &cluster, &led);
         for proposal in &proposals {
             match proposal {
@@ -163,52 +155,26 @@ fn splits_and_moves_wait_while_they_could_harm() {
 }
 
 #[test]
-fn lasting_load_splits_a_shard_if_another_node_has_room() {
-    let shards_after = |nodes, ms, seconds| {
-        let mut world = World::new(nodes, (0, ms));
-        world.run(seconds);
-        world.buckets.fill((0, 0));
-        world.run(70);
-        let leaders =
-            world.list.groups.keys().map(|group| world.list.placement(*group).unwrap().leader);
-        (world.shards().len(), leaders.collect::<BTreeSet<_>>().len())
-    };
-    assert_eq!(shards_after(3, 3, 200), (2, 2));
-    assert_eq!(shards_after(3, 3, 30), (1, 1), "a short peak");
-    assert_eq!(shards_after(3, 2, 200), (1, 1), "half a core");
-    assert_eq!(shards_after(1, 3, 200), (1, 1), "no other node");
-    assert!(shards_after(3, 500, 900).0 <= 6, "all nodes are busy");
+fn load_splits_no_shard() {
+    let mut world = World::new(5, (0, 3));
+    world.run(200);
+    assert_eq!((world.shards().len(), world.list.usage[&ID].is_overloaded()), (1, true));
 }
 
 #[test]
-fn a_busy_shard_splits_for_spare_cores_unless_its_keys_are_used_together() {
-    for (nodes, cores, joint_percent, shards) in
-        [(1, 2, 0, 1), (1, 4, 0, 2), (1, 4, 40, 2), (1, 4, 60, 1), (3, 2, 60, 1)]
-    {
-        let mut world = World { cores, joint_percent, ..World::new(nodes, (0, 3)) };
-        world.run(200);
-        assert_eq!(world.shards().len(), shards, "{nodes} nodes, {cores} cores, {joint_percent} %");
-    }
-}
+fn a_script_across_the_halves_prevents_splits_for_a_day_even_after_restarts() {
+    let mut world = World { spanning_script_ms: Some(7), ..World::new(5, (6, 0)) };
+    world.run(20);
+    world.policies.clear();
+    world.spanning_script_ms = None;
+    world.run(20);
+    assert_eq!(world.shards().len(), 1);
 
-#[test]
-fn only_keys_of_several_buckets_count_as_used_together() {
-    for (line, expect) in [
-        ("GET a", 0),
-        ("MSET {a}1 1 {a}2 2", 0),
-        ("MSET a 1 b 2", 1),
-        ("EVAL s 1 a", 0),
-        ("EVAL s 2 a b", 1),
-    ] {
-        let command = Command::parse(line.split(' ').map(Into::into).collect(), 0).unwrap();
-        let request = RedisRequest::new(
-            Origin::Here(NO_WAITER),
-            ShardRequest::Commands(vec![command]),
-            Time(0),
-        );
-        let mut load = Load::default();
-        load.note(Duration::ZERO, super::Sample::draw(&mut Rng::new(1), &[request]));
-        assert_eq!((load.samples.len(), load.joint_samples), (1, expect), "{line}");
+    for (spanning_script_ms, expect) in [(Some(8), 1), (Some(9), 1), (Some(9), 2)] {
+        world.now = world.now + super::SPANNING_SCRIPTS_KEPT;
+        world.spanning_script_ms = spanning_script_ms;
+        world.run(20);
+        assert_eq!(world.shards().len(), expect);
     }
 }
 

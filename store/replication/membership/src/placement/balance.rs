@@ -218,7 +218,7 @@ mod tests {
     ) -> ClusterMetadata {
         let shards = list.groups.keys().map(|group| {
             let (mib, busy_permille) = usage(*group);
-            (*group, Usage { len_bytes: mib << 20, busy_permille, hot_bucket: None })
+            (*group, Usage { len_bytes: mib << 20, busy_permille, ..Usage::default() })
         });
         let reported = list.apply(&MemberCommand::Report { shards: shards.collect() }).unwrap();
         assert_eq!(reported.groups, list.groups, "a report moves nothing");

@@ -189,7 +189,7 @@ pub(crate) mod tests {
             let list = ClusterMetadata::of((1..=nodes).map(member), 7);
             let mut list = list.apply(&declare(&list, id.0, 1, true, Some(3))).unwrap();
             if is_measured {
-                let usage = crate::Usage { len_bytes: 1 << 30, busy_permille: 0, hot_bucket: None };
+                let usage = crate::Usage { len_bytes: 1 << 30, ..Default::default() };
                 list = list.apply(&MemberCommand::Report { shards: [(id, usage)].into() }).unwrap();
             }
             for at in [128, 64, 192] {

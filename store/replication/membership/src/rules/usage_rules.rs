@@ -35,7 +35,7 @@ impl ClusterMetadata {
             {
                 let len_bytes = whole.len_bytes / 2;
                 let busy_permille = whole.busy_permille / 2;
-                let half = Usage { len_bytes, busy_permille, hot_bucket: None };
+                let half = Usage { len_bytes, busy_permille, hot_bucket: None, ..*whole };
                 self.usage.extend([(parent, half), (*child, half)]);
             }
         }

@@ -60,7 +60,6 @@ impl World {
         let options = Options {
             repair_after: repair_after_ms.map(Duration::from_millis),
             index_gap: INDEX_GAP,
-            cores: 1,
             restore_limits: super::undos::limits(seed),
             seed,
         };

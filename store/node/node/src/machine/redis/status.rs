@@ -1,6 +1,6 @@
 //! Redis data on one node, for operators.
 
-use quorate_redis_data::{CacheUsage, Lookups, Unshardable};
+use quorate_redis_data::{CacheUsage, Lookups, SpanningScript, Unshardable};
 use quorate_types::Time;
 use std::ops::Add;
 
@@ -40,6 +40,8 @@ pub struct RedisStatus {
     pub split_needs_bytes: u64,
     /// The last command on this node that a keyspace with shards would have refused.
     pub unshardable: Option<Unshardable>,
+    /// The last script on this node whose keys a split would separate, or has separated.
+    pub spanning_script: Option<SpanningScript>,
     /// Only for a single shard of a keyspace that evicts keys.
     pub cache: Option<CacheUsage>,
     /// This node has everything that was acknowledged before this time of its own clock. Only for a
@@ -73,6 +75,7 @@ impl Add for RedisStatus {
             split_needs_bytes: self.split_needs_bytes.max(other.split_needs_bytes),
             cache: None,
             unshardable: self.unshardable.max(other.unshardable),
+            spanning_script: self.spanning_script.max(other.spanning_script),
             up_to_date_at: self.up_to_date_at.min(other.up_to_date_at),
         }
     }

@@ -682,6 +682,7 @@ impl SpeculativeReplica {
             shares_pages: self.shares_pages(),
             cache: self.cache.usage(&self.dataset).filter(|_| self.has_copy()),
             unshardable: self.dataset.unshardable(),
+            spanning_script: self.dataset.spanning_script(),
             transactions: self.coordinator.commits(),
             conflicts: self.coordinator.conflicts(),
             effects: self.entries.effects(),
