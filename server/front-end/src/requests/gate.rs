@@ -47,6 +47,8 @@ use tokio::sync::OnceCell;
 
 const ONLY_ROOT: &str = "only a user with the role root can do this";
 const HAS_FAILED: &str = "this node has failed, so it cannot confirm a login: use another node";
+const HAS_NO_LEADER: &str =
+    "this node knows no leader, so it cannot confirm the password of root: use another node";
 
 /// An HTTP request before the gate. All connections share one router, so this is an extension of
 /// the request.
@@ -263,7 +265,12 @@ impl Caller {
             Right::Operator if self.is_tenant() => {
                 denied("a user with a home keyspace can use only its own keyspaces")
             }
-            Right::Root | Right::LocalRoot if !self.is_root() => denied(ONLY_ROOT),
+            Right::Root | Right::LocalRoot if !self.may(DEFAULT_KEYSPACE, &[Need::Root]) => {
+                denied(ONLY_ROOT)
+            }
+            Right::Root | Right::LocalRoot if !self.is_root() => {
+                Err(refusal(ErrorCode::Unavailable, HAS_NO_LEADER))
+            }
             Right::UnconfirmedRoot if !self.may(DEFAULT_KEYSPACE, right.needs()) => {
                 denied(ONLY_ROOT)
             }
