@@ -17,7 +17,7 @@ use quorate_redis_data::{
     Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Eviction, Expiry,
     Group, Lookups, MemoryMeter, Outcome, RequestLimit, ResourceLimit, UnixMs, Watched, errors,
 };
-use quorate_redis_data::{HashSeed, transfer};
+use quorate_redis_data::{HashSeed, TOGETHER, transfer};
 use quorate_resp::Reply;
 use quorate_table::{Batch, Read, TableError};
 use quorate_types::codec::DecodeError;
@@ -413,7 +413,11 @@ impl MergedData {
         let steps = self.dataset().steps();
         let is_in_transaction = max_bytes == usize::MAX;
 
-        for command in commands {
+        for (position, command) in commands.iter().enumerate() {
+            if position % TOGETHER == 0 {
+                self.dataset().read_ahead(commands[position..].iter().take(TOGETHER));
+            }
+
             let work = usize::try_from(self.dataset().steps() - steps).unwrap_or(usize::MAX);
             if len_bytes.max(work.saturating_mul(16)) > max_bytes && command.spec().may_be_costly()
             {
@@ -1093,8 +1097,14 @@ impl MergedData {
     }
 
     fn merge_deltas(&mut self, tables: &dyn Read, deltas: Vec<Delta>) -> Result<(), TableError> {
-        for delta in deltas {
-            self.registers.merge(tables, delta)?;
+        let mut deltas = deltas.into_iter();
+        while !deltas.as_slice().is_empty() {
+            let next = deltas.as_slice().iter().take(TOGETHER).filter_map(Delta::key);
+            self.dataset().read_keys_ahead(next.map(|key| (key.database, &*key.name)));
+
+            for delta in deltas.by_ref().take(TOGETHER) {
+                self.registers.merge(tables, delta)?;
+            }
         }
         Ok(())
     }

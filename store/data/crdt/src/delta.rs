@@ -6,6 +6,7 @@ use crate::value::{Value, heap_bytes};
 use quorate_redis_data::value;
 use quorate_types::{StateHash, VersionVector};
 use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 /// The name of a key, field or member. It is a copy, so that it does not keep the message in memory
@@ -33,6 +34,12 @@ impl Key {
     /// Whether `other` can be the same key. Different keys rarely have the same hash.
     pub fn may_be(&self, other: &Key) -> bool {
         self.hash == other.hash
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        hasher.write_u64(self.hash);
     }
 }
 
@@ -92,6 +99,16 @@ impl Ord for RegisterId {
         hashes(self)
             .cmp(&hashes(other))
             .then_with(|| (&self.key, &self.part).cmp(&(&other.key, &other.part)))
+    }
+}
+
+/// The register of a string has the hash of its key.
+impl Hash for RegisterId {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.key.hash(hasher);
+        if !self.is_string() {
+            hasher.write_u64(self.hash);
+        }
     }
 }
 
@@ -170,7 +187,7 @@ pub enum Delta {
 }
 
 /// Names a delta. A state has one delta of each name.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum DeltaId {
     Flushed(u16),
     Deleted(Key),

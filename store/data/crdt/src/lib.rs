@@ -49,6 +49,7 @@ mod codec;
 mod data;
 mod delta;
 mod register;
+mod register_map;
 mod registers;
 mod rows;
 mod scripts;

@@ -109,7 +109,7 @@ impl Registers {
     pub fn new(databases: u16, hash_seed: HashSeed) -> Registers {
         Registers {
             dataset: Dataset::with_seed(databases, hash_seed),
-            state: MergedState::default(),
+            state: MergedState::new(hash_seed),
             hash: StateHash::default(),
             released: 0,
             released_upto: Stamp::NEVER,

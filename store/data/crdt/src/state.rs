@@ -13,11 +13,13 @@
 
 use crate::delta::{Deleted, Delta, DeltaId, Key, Kind, RegisterId};
 use crate::register::{Register, ReplicaIncrements};
+use crate::register_map::RegisterMap;
 use crate::stamp::Stamp;
 use crate::value::Value;
+use indexmap::IndexMap;
+use quorate_redis_data::HashSeed;
 use quorate_types::{ReplicaId, VersionVector};
-use std::collections::btree_map::{BTreeMap, Entry};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A register whose visible value has changed.
 #[derive(Clone, Debug)]
@@ -29,7 +31,7 @@ pub struct Changed {
     pub is_combined: bool,
 }
 
-/// The memory of an entry in a B-tree, whose nodes are about two thirds full.
+/// The memory of an entry in a B-tree or a hash table, which is about two thirds full.
 const fn entry_bytes<T>() -> usize {
     size_of::<T>() * 3 / 2
 }
@@ -79,7 +81,7 @@ impl Tombstones {
 pub struct MergedState {
     flushed: BTreeMap<u16, Stamp>,
     deleted: BTreeMap<Key, Deleted>,
-    registers: BTreeMap<RegisterId, Register>,
+    registers: RegisterMap,
     /// The expiry times among `registers`.
     expiring: BTreeSet<(i64, RegisterId)>,
     /// The memory of `deleted` and `registers`.
@@ -90,10 +92,15 @@ pub struct MergedState {
     stable: VersionVector,
     /// Deltas that changed since the last [`MergedState::take_unsaved`], each with whether it may
     /// have a row already.
-    unsaved: BTreeMap<DeltaId, bool>,
+    unsaved: IndexMap<DeltaId, bool, HashSeed>,
 }
 
 impl MergedState {
+    pub fn new(hash_seed: HashSeed) -> MergedState {
+        let registers = RegisterMap::new(hash_seed);
+        MergedState { registers, unsaved: IndexMap::with_hasher(hash_seed), ..Default::default() }
+    }
+
     /// Merges a delta. Appends what clients see of it to `changed`.
     pub fn merge(&mut self, delta: Delta, changed: &mut Vec<Changed>) {
         match delta {
@@ -110,7 +117,8 @@ impl MergedState {
         if register.is_tombstone() {
             self.note_tombstones(register.tombstones(), &DeltaId::Register(id.clone()));
         }
-        assert!(self.registers.insert(id, register).is_none(), "it was not cached");
+        let before = std::mem::replace(self.registers.get_or_default(id), register);
+        assert!(before == Register::default(), "it was not cached");
     }
 
     /// Adds the tombstone of a key that has a row already.
@@ -123,16 +131,20 @@ impl MergedState {
 
     /// Removes everything but the tombstones of databases, and leaves the rows as they are. Returns
     /// the keys that have tombstones, and the registers.
-    pub fn unload_all(&mut self) -> (Vec<Key>, BTreeMap<RegisterId, Register>) {
+    pub fn unload_all(
+        &mut self,
+    ) -> (Vec<Key>, impl Iterator<Item = (RegisterId, Register)> + use<>) {
         assert!(self.unsaved.is_empty(), "the rows are up to date");
-        let MergedState { flushed, deleted, registers, stable, .. } = std::mem::take(self);
+        let empty = MergedState::new(*self.unsaved.hasher());
+        let MergedState { flushed, deleted, registers, stable, .. } =
+            std::mem::replace(self, empty);
 
         for (database, upto) in &flushed {
             self.note_tombstone(*upto, &DeltaId::Flushed(*database));
         }
         self.flushed = flushed;
         self.stable = stable;
-        (deleted.into_keys().collect(), registers)
+        (deleted.into_keys().collect(), registers.into_all())
     }
 
     /// Removes a register, and leaves its row as it is.
@@ -163,7 +175,7 @@ impl MergedState {
         for key in keys.collect::<Vec<_>>() {
             self.drop_tombstones(&key, |stamp| *stamp <= upto);
         }
-        let there = self.registers.iter().filter(|(id, _)| id.key.database == database);
+        let there = self.registers.sorted().filter(|(id, _)| id.key.database == database);
         let old = there.filter(|(_, register)| register.has(upto)).map(|(id, _)| id.clone());
         self.delete(old.collect(), changed);
     }
@@ -199,10 +211,14 @@ impl MergedState {
         upto: &Deleted,
         is_wanted: impl Fn(Kind) -> bool,
     ) -> Vec<RegisterId> {
-        let mut found = Vec::new();
+        let string = self.registers.string(key).filter(|(_, register)| {
+            is_wanted(Kind::String) && register.has(upto[Kind::String as usize])
+        });
+        let mut found = Vec::from_iter(string.map(|(id, _)| id.clone()));
+
         let mut from = Some(Kind::String);
         while let Some(kind) = from.take() {
-            let there = self.registers.range(RegisterId::first(key, kind)..);
+            let there = self.registers.others_from(key, kind);
             for (id, register) in there.take_while(|(id, _)| id.key.may_be(key)) {
                 if !is_wanted(id.kind) {
                     from = Kind::ALL.get(id.kind as usize + 1).copied();
@@ -213,6 +229,7 @@ impl MergedState {
                 }
             }
         }
+        found.sort();
         found
     }
 
@@ -226,9 +243,8 @@ impl MergedState {
     fn update(&mut self, id: RegisterId, delta: Register, changed: &mut Vec<Changed>) {
         let deleted = self.deleted_upto(&id.key, id.kind);
         let name = DeltaId::Register(id.clone());
-        let entry = self.registers.entry(id.clone());
-        let is_new = matches!(entry, Entry::Vacant(_));
-        let register = entry.or_default();
+        let register = self.registers.get_or_default(id.clone());
+        let is_new = *register == Register::default();
         self.len_bytes -= if is_new { 0 } else { register_bytes(&id, register) };
         let before = register.visible();
         let known = register.deletes_upto();
@@ -283,7 +299,7 @@ impl MergedState {
     /// row.
     fn note_removed(&mut self, id: DeltaId) {
         if self.unsaved.get(&id) == Some(&false) {
-            self.unsaved.remove(&id);
+            self.unsaved.swap_remove(&id);
         } else {
             self.unsaved.insert(id, true);
         }
@@ -298,8 +314,8 @@ impl MergedState {
     /// The newest tombstone of all types under the key, besides its own one.
     fn all_deleted_upto(&self, key: &Key) -> Stamp {
         let flushed = self.flushed_upto(key.database);
-        let string = self.registers.get(&RegisterId::string(key.clone()));
-        string.map_or(flushed, |string| string.deletes_upto().max(flushed))
+        let string = self.registers.string(key);
+        string.map_or(flushed, |(_, string)| string.deletes_upto().max(flushed))
     }
 
     pub fn flushed_upto(&self, database: u16) -> Stamp {
@@ -389,7 +405,7 @@ impl MergedState {
             || match id {
                 DeltaId::Flushed(_) => true,
                 DeltaId::Deleted(key) => self.deleted.contains_key(key),
-                DeltaId::Register(id) => self.registers.contains_key(id),
+                DeltaId::Register(id) => self.registers.get(id).is_some(),
             }
     }
 
@@ -408,10 +424,11 @@ impl MergedState {
         key: &'a Key,
         kind: Kind,
     ) -> impl Iterator<Item = (&'a RegisterId, &'a Register)> {
-        let there = self.registers.range(RegisterId::first(key, kind)..);
+        let there = self.registers.others_from(key, kind);
         there
             .take_while(move |(id, _)| id.may_be_of(key, kind))
             .filter(move |(id, _)| id.key == *key)
+            .chain(self.registers.string(key).filter(|_| kind == Kind::String))
     }
 
     /// The tombstone of a key.
@@ -439,13 +456,14 @@ impl MergedState {
     pub fn names(&self) -> impl Iterator<Item = DeltaId> + '_ {
         let flushed = self.flushed.keys().map(|database| DeltaId::Flushed(*database));
         let deleted = self.deleted.keys().map(|key| DeltaId::Deleted(key.clone()));
-        flushed.chain(deleted).chain(self.registers.keys().cloned().map(DeltaId::Register))
+        let registers = self.registers.sorted().map(|(id, _)| DeltaId::Register(id.clone()));
+        flushed.chain(deleted).chain(registers)
     }
 
     /// The registers that have a value.
     pub fn visible(&self) -> impl Iterator<Item = (RegisterId, Value)> + '_ {
         let registers =
-            self.registers.iter().map(|(id, register)| (id.clone(), register.visible()));
+            self.registers.sorted().map(|(id, register)| (id.clone(), register.visible()));
         registers.filter(|(_, value)| *value != Value::Absent)
     }
 
@@ -454,14 +472,15 @@ impl MergedState {
         self.unsaved.len()
     }
 
-    /// The deltas that changed since the last call.
+    /// The deltas that changed since the last call, about in the order of their first changes.
     pub fn take_unsaved(&mut self) -> impl Iterator<Item = DeltaId> + use<> {
-        std::mem::take(&mut self.unsaved).into_keys()
+        let empty = IndexMap::with_hasher(*self.unsaved.hasher());
+        std::mem::replace(&mut self.unsaved, empty).into_keys()
     }
 
     /// Panics if an invariant is broken.
     pub fn check_invariants(&self) {
-        for (id, register) in &self.registers {
+        for (id, register) in self.registers.sorted() {
             let deleted = self.deleted_upto(&id.key, id.kind);
             let mut stamps =
                 register.shares.iter().map(|share| share.since).chain([register.written]);
@@ -484,7 +503,7 @@ impl MergedState {
             self.expiring,
             "the index of expiry times is up to date"
         );
-        let registers = self.registers.iter().map(|(id, register)| register_bytes(id, register));
+        let registers = self.registers.sorted().map(|(id, register)| register_bytes(id, register));
         let len_bytes: usize = registers.chain(self.deleted.keys().map(deleted_bytes)).sum();
         assert_eq!(len_bytes, self.len_bytes, "the memory is counted");
     }

@@ -294,6 +294,11 @@ impl Dataset {
         prefetch::for_commands(self.state().all(), commands);
     }
 
+    /// As [`Dataset::read_ahead`], for keys with their databases.
+    pub fn read_keys_ahead<'a>(&self, keys: impl Iterator<Item = (u16, &'a [u8])>) {
+        prefetch::for_keys(self.state().all(), keys);
+    }
+
     /// Applies consecutive effects from the log, which were evaluated at `at`.
     ///
     /// # Panics

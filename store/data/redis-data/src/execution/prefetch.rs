@@ -35,10 +35,9 @@ struct PrefetchedKeys<'a> {
 
 impl<'a> PrefetchedKeys<'a> {
     #[inline]
-    fn add(&mut self, database: u16, name: Option<&'a Bytes>) {
+    fn add(&mut self, database: u16, name: Option<&'a [u8]>) {
         self.database.get_or_insert(database);
-        self.names[self.len % TOGETHER] =
-            name.map(|name| &name[..]).filter(|name| name.len() <= NAME_LEN_MAX_BYTES);
+        self.names[self.len % TOGETHER] = name.filter(|name| name.len() <= NAME_LEN_MAX_BYTES);
         self.len += 1;
     }
 
@@ -118,17 +117,23 @@ pub(crate) fn for_commands<'a>(
     let commands = commands.inspect(|command| {
         keys.add(
             command.database,
-            command.arguments.get(if command.runs_script() { 3 } else { 1 }),
+            command.arguments.get(if command.runs_script() { 3 } else { 1 }).map(|key| &key[..]),
         );
     });
     touch(databases, commands.filter_map(PrefetchedMember::by_command));
     keys.touch(databases);
 }
 
-pub(crate) fn for_effects(databases: &[Database], effects: &[Effect]) {
+pub(crate) fn for_keys<'a>(databases: &[Database], all: impl Iterator<Item = (u16, &'a [u8])>) {
     let mut keys = PrefetchedKeys::default();
-    effects.iter().for_each(|effect| keys.add(effect.database, effect.change.key()));
+    all.for_each(|(database, name)| keys.add(database, Some(name)));
     keys.touch(databases);
+}
+
+pub(crate) fn for_effects(databases: &[Database], effects: &[Effect]) {
+    let keys =
+        effects.iter().filter_map(|effect| Some((effect.database, &effect.change.key()?[..])));
+    for_keys(databases, keys);
     touch(databases, effects.iter().filter_map(PrefetchedMember::by_effect));
 }
 
