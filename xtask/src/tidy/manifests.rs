@@ -5,6 +5,9 @@ use super::Violation;
 use crate::source::blank;
 use crate::tree::{File, Tree};
 
+/// The only crate that may have unsafe code (ADR 91).
+const UNSAFE_MANIFEST: &str = "store/data/lua-stack/Cargo.toml";
+
 pub fn check(tree: &Tree) -> Vec<Violation> {
     let mut found = Vec::new();
     let main = tree.file("Cargo.toml").and_then(|file| file.text.parse().ok());
@@ -17,7 +20,8 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
             }
         };
         let flag = |table: &str, key: &str| manifest.get(table)?.get(key)?.as_bool();
-        if flag("lints", "workspace") != Some(true) {
+        let must_be_safe = file.path != UNSAFE_MANIFEST;
+        if must_be_safe && flag("lints", "workspace") != Some(true) {
             found.push(Violation::new(&file.path, 0, "lacks `[lints] workspace = true`"));
         }
         if manifest.contains_key("workspace") && lints(&manifest) != main.as_ref().and_then(lints) {
@@ -30,7 +34,7 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
         let root = file.path.trim_end_matches("Cargo.toml");
         for entry in ["src/lib.rs", "src/main.rs"] {
             let Some(entry) = tree.file(&format!("{root}{entry}")) else { continue };
-            if !blank(&entry.text).contains("#![forbid(unsafe_code)]") {
+            if must_be_safe && !blank(&entry.text).contains("#![forbid(unsafe_code)]") {
                 found.push(Violation::new(&entry.path, 0, "lacks `#![forbid(unsafe_code)]`"));
             }
         }

@@ -12,7 +12,7 @@
 use mlua::{HookTriggers, Lua, VmState};
 use quorate_resp::Reply;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 /// The number of steps between two polls of the supervisor, and of instructions that a coroutine
 /// can execute uncounted.
@@ -106,6 +106,8 @@ pub(crate) struct Budget {
     is_too_large: AtomicBool,
     /// The number of instructions that are counted at once. It only shrinks while a script runs.
     interval: AtomicU32,
+    /// The limit on the memory of the interpreter.
+    memory_limit_bytes: AtomicUsize,
 }
 
 impl Budget {
@@ -118,6 +120,7 @@ impl Budget {
             is_killed: AtomicBool::new(false),
             is_too_large: AtomicBool::new(false),
             interval: AtomicU32::new(0),
+            memory_limit_bytes: AtomicUsize::new(0),
         }
     }
 
@@ -177,8 +180,9 @@ impl Budget {
         })
     }
 
-    /// Begins a script.
-    pub(crate) fn begin(&self) {
+    /// Begins a script, whose interpreter has this limit.
+    pub(crate) fn begin(&self, memory_limit_bytes: usize) {
+        self.memory_limit_bytes.store(memory_limit_bytes, Ordering::Relaxed);
         let steps = self.supervisor.as_ref().map_or(STEPS_MAX, |supervisor| supervisor.steps_max());
         self.steps.store(steps, Ordering::Relaxed);
         self.granted.store(steps, Ordering::Relaxed);
@@ -196,6 +200,12 @@ impl Budget {
     /// The memory limit for the next script, from [`Supervisor::memory_max_bytes`].
     pub(crate) fn memory_max_bytes(&self) -> usize {
         self.supervisor.as_ref().map_or(usize::MAX, |supervisor| supervisor.memory_max_bytes())
+    }
+
+    /// The limit for [`Values`](quorate_lua_stack::Values) of the running script. More would not
+    /// fit into its interpreter.
+    pub(crate) fn values_max_bytes(&self) -> usize {
+        self.memory_limit_bytes.load(Ordering::Relaxed)
     }
 
     /// Counts steps.

@@ -5,7 +5,6 @@
 //! intact.
 
 use crate::lua::budget::{Budget, Stopped, Supervisor};
-use crate::lua::item::{item, sequence};
 use crate::lua::native::{SHORT_LEN_BYTES, unlimited, visible};
 use crate::lua::redis_functions::{self, Current, Session};
 use crate::lua::registry::{self, Registry};
@@ -14,6 +13,7 @@ use crate::lua::{Host, binary, bits, json, message_pack, pattern, source};
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, LuaString, RegistryKey, StdLib, Table, Value};
+use quorate_lua_stack::Values;
 use quorate_resp::{Protocol, Reply};
 use quorate_types::Rng;
 use std::sync::Arc;
@@ -300,13 +300,13 @@ impl Interpreter {
 
     /// Sets the limits of a script, and returns that of the memory.
     fn begin(&self) -> usize {
-        self.budget.begin();
         let kept = self.used_len_bytes.load(Ordering::Relaxed);
         let limit = self
             .budget
             .memory_max_bytes()
             .saturating_add(kept + COLLECT_LEN_BYTES)
             .min(MEMORY_MAX_LEN_BYTES);
+        self.budget.begin(limit);
         // This fails only for an interpreter with another allocator.
         let _ = self.lua.set_memory_limit(limit);
         limit
@@ -394,23 +394,21 @@ impl Interpreter {
         call: &ScriptArguments<'_>,
         work: impl FnOnce(Table, Table) -> mlua::Result<T>,
     ) -> mlua::Result<T> {
-        let convert = || work(self.texts(call.keys)?, self.texts(call.arguments)?);
-        let len_bytes: usize =
-            call.keys.iter().chain(call.arguments).map(|text| 1 + text.len()).sum();
-        if len_bytes <= SHORT_LEN_BYTES {
+        let mut values = Values::new(self.budget.values_max_bytes());
+        for texts in [call.keys, call.arguments] {
+            self.budget.spend(texts.len() as u64)?;
+            values.begin_array(texts.len());
+            texts.iter().for_each(|text| values.text(text));
+            values.end();
+        }
+
+        let convert = || values.create(&self.lua).and_then(|(keys, others)| work(keys, others));
+        if values.len_bytes() <= SHORT_LEN_BYTES {
             return unlimited(&self.lua, convert);
         }
         let converted = convert()?;
         self.budget.follow_heap(&self.lua)?;
         Ok(converted)
-    }
-
-    fn texts(&self, texts: &[Bytes]) -> mlua::Result<Table> {
-        let items = texts.iter().map(|text| {
-            self.budget.spend(1)?;
-            item(&self.lua, text)
-        });
-        sequence(&self.lua, items)
     }
 }
 

@@ -4,12 +4,11 @@
 //! the version of Redis.
 
 use crate::lua::budget::Budget;
-use crate::lua::item::{Item, item};
 use crate::lua::native::{
-    Argument, Arguments, Ignored, Raised, Results, SHORT_LEN_BYTES, add, check_len, check_results,
-    one, unlimited,
+    Argument, Arguments, Ignored, Raised, Results, add, check_len, check_results, one,
 };
-use mlua::{Either, IntoLua, Lua, Number, Table, Value};
+use mlua::{Lua, Number, Table, Value, Variadic};
+use quorate_lua_stack::Values;
 
 /// Tables that are nested deeper are written as nil.
 const PACK_DEPTH_MAX: usize = 16;
@@ -171,25 +170,25 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>, limit: Option<Number>, offset: N
     };
     // A limit of 0 is none.
     let limit = limit.filter(|limit| *limit > 0);
-    let mut reader = Reader { lua, rest, budget: arguments.budget };
-    let mut values = Vec::new();
-    let mut read = || {
-        while !reader.rest.is_empty() && limit.is_none_or(|limit| (values.len() as i64) < limit) {
-            check_results(values.len())?;
-            values.push(reader.value(0)?.into_lua(lua)?);
-        }
-        Ok::<(), Raised>(())
-    };
-    if len <= SHORT_LEN_BYTES { unlimited(lua, || Ok(read()))? } else { read() }?;
+    let out = Values::new(arguments.budget.values_max_bytes());
+    let mut reader = Reader { out, rest, budget: arguments.budget };
+    let mut count = 0;
+    while !reader.rest.is_empty() && limit.is_none_or(|limit| (count as i64) < limit) {
+        check_results(count)?;
+        reader.value(0)?;
+        count += 1;
+    }
+
+    let mut values: Variadic<Value> = reader.out.create(lua)?;
     if limit.is_some() {
         let position = if reader.rest.is_empty() { -1 } else { (len - reader.rest.len()) as i64 };
         values.insert(0, Value::Integer(position));
     }
-    Ok(values.into_iter().collect())
+    Ok(values)
 }
 
 struct Reader<'a> {
-    lua: &'a Lua,
+    out: Values,
     rest: &'a [u8],
     budget: &'a Budget,
 }
@@ -207,11 +206,7 @@ impl<'a> Reader<'a> {
         Ok(self.bytes(len)?.iter().fold(0, |value, byte| value << 8 | u64::from(*byte)))
     }
 
-    fn text(&mut self, len: usize) -> Result<Item<'a>, Raised> {
-        Ok(item(self.lua, self.bytes(len)?)?)
-    }
-
-    fn value(&mut self, depth: usize) -> Result<Item<'a>, Raised> {
+    fn value(&mut self, depth: usize) -> Result<(), Raised> {
         let wrong = || Raised::Here("Bad data format in input.".to_owned());
         if depth > UNPACK_DEPTH_MAX {
             return Err(wrong());
@@ -219,56 +214,66 @@ impl<'a> Reader<'a> {
         self.budget.spend(1)?;
 
         let tag = self.integer(1)? as u8;
-        let number = |value: i64| Value::Number(value as Number);
-        Ok(Either::Right(match tag {
-            0..0x80 | 0xe0.. => number(i64::from(tag as i8)),
-            0x80..0x90 => self.map(usize::from(tag & 15), depth)?,
-            0x90..0xa0 => self.array(usize::from(tag & 15), depth)?,
-            0xa0..0xc0 => return self.text(usize::from(tag & 31)),
-            0xc0 => Value::Nil,
-            0xc2 | 0xc3 => Value::Boolean(tag == 0xc3),
-            0xca => {
-                let bits = self.integer(4)? as u32;
-                Value::Number(f32::from_bits(bits).into()) // tidy: allow(f32) a type of MessagePack
-            }
-            0xcb => Value::Number(Number::from_bits(self.integer(8)?)),
-            0xcc..=0xcf => Value::Number(self.integer(1 << (tag - 0xcc))? as Number),
-            0xd0 => number(i64::from(self.integer(1)? as i8)),
-            0xd1 => number(i64::from(self.integer(2)? as i16)),
-            0xd2 => number(i64::from(self.integer(4)? as i32)),
-            0xd3 => number(self.integer(8)? as i64),
+        match tag {
+            0x80..0x90 => self.map(u64::from(tag & 15), depth)?,
+            0x90..0xa0 => self.array(u64::from(tag & 15), depth)?,
+            0xa0..0xc0 => self.text(u64::from(tag & 31))?,
+            0xc0 => self.out.nil(),
+            0xc2 | 0xc3 => self.out.boolean(tag == 0xc3),
             0xc4..=0xc6 | 0xd9..=0xdb => {
                 let first = if tag < 0xd9 { 0xc4 } else { 0xd9 };
                 let len = self.integer(1 << (tag - first))?;
-                return self.text(len as usize);
+                self.text(len)?;
             }
             0xdc | 0xdd => {
                 let len = self.integer(2 << (tag - 0xdc))?;
-                self.array(len as usize, depth)?
+                self.array(len, depth)?;
             }
             0xde | 0xdf => {
                 let len = self.integer(2 << (tag - 0xde))?;
-                self.map(len as usize, depth)?
+                self.map(len, depth)?;
             }
-            _ => return Err(wrong()),
+            _ => {
+                let number = self.number(tag)?.ok_or_else(wrong)?;
+                self.out.number(number);
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` if this is no tag of a number.
+    fn number(&mut self, tag: u8) -> Result<Option<Number>, Raised> {
+        Ok(Some(match tag {
+            0..0x80 | 0xe0.. => (tag as i8).into(),
+            0xca => f32::from_bits(self.integer(4)? as u32).into(), // tidy: allow(f32) a type of MessagePack
+            0xcb => Number::from_bits(self.integer(8)?),
+            0xcc..=0xcf => self.integer(1 << (tag - 0xcc))? as Number,
+            0xd0 => (self.integer(1)? as i8).into(),
+            0xd1 => (self.integer(2)? as i16).into(),
+            0xd2 => (self.integer(4)? as i32).into(),
+            0xd3 => self.integer(8)? as i64 as Number,
+            _ => return Ok(None),
         }))
     }
 
-    fn array(&mut self, len: usize, depth: usize) -> Result<Value, Raised> {
-        let table = self.lua.create_table()?;
-        for place in 1..=len {
-            table.raw_set(place, self.value(depth + 1)?)?;
-        }
-        Ok(Value::Table(table))
+    fn text(&mut self, len: u64) -> Result<(), Raised> {
+        let text = self.bytes(len as usize)?;
+        self.out.text(text);
+        Ok(())
     }
 
-    fn map(&mut self, len: usize, depth: usize) -> Result<Value, Raised> {
-        let table = self.lua.create_table()?;
-        for _ in 0..len {
-            let key = self.value(depth + 1)?;
-            let value = self.value(depth + 1)?;
-            table.raw_set(key, value)?;
-        }
-        Ok(Value::Table(table))
+    /// The input may lack most of its elements, so `len` is no capacity.
+    fn array(&mut self, len: u64, depth: usize) -> Result<(), Raised> {
+        self.out.begin_array(0);
+        (0..len).try_for_each(|_| self.value(depth + 1))?;
+        self.out.end();
+        Ok(())
+    }
+
+    fn map(&mut self, len: u64, depth: usize) -> Result<(), Raised> {
+        self.out.begin_map(0);
+        (0..2 * len).try_for_each(|_| self.value(depth + 1))?;
+        self.out.end();
+        Ok(())
     }
 }

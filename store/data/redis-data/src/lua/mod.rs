@@ -15,7 +15,6 @@ mod binary;
 mod bits;
 mod budget;
 mod interpreter;
-mod item;
 mod json;
 mod libraries;
 mod message_pack;

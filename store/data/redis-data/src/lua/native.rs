@@ -15,8 +15,8 @@ use std::fmt;
 pub(crate) const TEXT_LEN_MAX_BYTES: usize = 64 << 20;
 /// The size of all arguments of a function together. A script can pass the same long text many
 /// times.
-const ARGUMENTS_LEN_MAX_BYTES: usize = 128 << 20;
-/// A text up to this size is converted to values with [`unlimited`].
+pub(crate) const ARGUMENTS_LEN_MAX_BYTES: usize = 128 << 20;
+/// Values up to this size hardly change the heap.
 pub(crate) const SHORT_LEN_BYTES: usize = 4 << 10;
 /// Enough for the arguments of most commands.
 const BUFFER_LEN_BYTES: usize = 256;
@@ -212,7 +212,7 @@ pub(crate) enum Raised {
     Here(String),
     /// An argument is wrong, also with the position of the caller.
     Argument { function: &'static str, place: usize, why: String },
-    /// The same as `Here` for functions that the sandbox calls for a script.
+    /// The same as `Here` for functions that the sandbox calls for a script, and for an epilogue.
     Above(String),
     /// The interpreter has no memory left.
     Interpreter(mlua::Error),

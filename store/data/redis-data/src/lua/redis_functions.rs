@@ -3,11 +3,12 @@
 use crate::lua::Host;
 use crate::lua::budget::Budget;
 use crate::lua::native::{
-    Argument, Arguments, Raised, Results, SHORT_LEN_BYTES, add, one, raise, unlimited,
+    ARGUMENTS_LEN_MAX_BYTES, Argument, Arguments, Raised, Results, SHORT_LEN_BYTES, add, one, raise,
 };
-use crate::lua::reply::{coded, error_table, to_lua};
-use bytes::Bytes;
-use mlua::{Lua, Table, Value, Variadic};
+use crate::lua::reply::{ReplyWriter, coded, error_table};
+use bytes::{Bytes, BytesMut};
+use mlua::{Function, Lua, Table, Value, Variadic};
+use quorate_lua_stack::{Argument as Borrowed, Epilogue, Values};
 use quorate_resp::{Protocol, Reply, double_text};
 use quorate_types::Lock;
 use sha1::{Digest, Sha1};
@@ -22,8 +23,7 @@ const REPLICATION: [(&str, i32); 5] =
 /// The version whose behavior scripts can expect.
 const VERSION: (&str, i32) = ("7.4.0", 7 << 16 | 4 << 8);
 
-/// The number of elements in a short reply.
-const SHORT_LEN: usize = 256;
+const OUTSIDE_OF_SCRIPT: &str = "redis.call/pcall can only be called inside a script invocation";
 
 /// The script that is running.
 pub(crate) struct Session {
@@ -45,20 +45,16 @@ impl Current {
 
 pub(crate) fn table(lua: &Lua, current: &Current) -> mlua::Result<Table> {
     let table = lua.create_table()?;
+    table.raw_set("call", command_function(lua, current, OnError::Raise)?)?;
+    table.raw_set("pcall", command_function(lua, current, OnError::Return)?)?;
     for (name, run) in [
-        ("call", Session::call as fn(&mut Session, &Lua, &Arguments<'_>) -> Results),
-        ("pcall", Session::pcall),
-        ("setresp", Session::set_protocol),
+        ("setresp", Session::set_protocol as fn(&mut Session, &Arguments<'_>) -> Results),
         ("acl_check_cmd", Session::may_call),
     ] {
         let current = current.clone();
-        add(lua, &table, name, move |lua, arguments| {
-            // A command can take long, too.
-            arguments.budget.check()?;
-            match &mut *current.get() {
-                Some(session) => run(session, lua, arguments),
-                None => raise("redis.call/pcall can only be called inside a script invocation"),
-            }
+        add(lua, &table, name, move |_, arguments| match &mut *current.get() {
+            Some(session) => run(session, arguments),
+            None => raise(OUTSIDE_OF_SCRIPT),
         })?;
     }
     add(lua, &table, "sha1hex", sha1hex)?;
@@ -80,6 +76,34 @@ pub(crate) fn table(lua: &Lua, current: &Current) -> mlua::Result<Table> {
     Ok(table)
 }
 
+/// What a function does with the error of a command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnError {
+    Raise,
+    Return,
+}
+
+/// `redis.call` or `redis.pcall`. Scripts spend most of their time here, so it uses no handles.
+fn command_function(lua: &Lua, current: &Current, on_error: OnError) -> mlua::Result<Function> {
+    let current = current.clone();
+    let budget = Budget::of(lua);
+    quorate_lua_stack::function(lua, move |arguments, results| {
+        results.set_limit(budget.values_max_bytes());
+        let called = match &mut *current.get() {
+            Some(session) => session.call(arguments, on_error, &budget, results),
+            None => raise(OUTSIDE_OF_SCRIPT),
+        };
+
+        let epilogue: Epilogue = match called {
+            Ok(()) if results.len_bytes() <= SHORT_LEN_BYTES => return None,
+            Ok(()) => Box::new(|lua| Budget::of(lua).follow_heap(lua)),
+            Err(Raised::Here(text)) => Box::new(|lua| Err(Raised::Above(text).into_error(lua))),
+            Err(raised) => Box::new(|lua| Err(raised.into_error(lua))),
+        };
+        Some(epilogue)
+    })
+}
+
 /// The steps that a script may take after its first guessed reply.
 const GUESSING_STEPS: u64 = 4_000_000;
 
@@ -98,35 +122,31 @@ impl Session {
         reply
     }
 
-    fn call(&mut self, lua: &Lua, arguments: &Arguments<'_>) -> Results {
-        match self.execute(command(arguments)?, arguments.budget) {
-            Reply::Error(text) => Err(Raised::Reply(coded(&text))),
-            reply => one(self.converted(lua, &reply, arguments.budget)?),
-        }
-    }
-
-    fn converted(&self, lua: &Lua, reply: &Reply, budget: &Budget) -> mlua::Result<Value> {
-        let convert = || to_lua(lua, reply, self.protocol, budget);
-        let needs_memory = !matches!(reply, Reply::Integer(_) | Reply::Null | Reply::NullArray);
-        if needs_memory && is_short(reply, &mut { SHORT_LEN }) {
-            unlimited(lua, convert)
-        } else {
-            convert()
-        }
-    }
-
-    fn pcall(&mut self, lua: &Lua, arguments: &Arguments<'_>) -> Results {
-        match command(arguments) {
-            Ok(command) => {
-                let reply = self.execute(command, arguments.budget);
-                one(self.converted(lua, &reply, arguments.budget)?)
+    fn call(
+        &mut self,
+        arguments: &[Borrowed<'_>],
+        on_error: OnError,
+        budget: &Budget,
+        out: &mut Values,
+    ) -> Result<(), Raised> {
+        let mut writer = ReplyWriter { out, protocol: self.protocol, budget };
+        let command = match command(arguments, budget) {
+            Err(Raised::Reply(text)) if on_error == OnError::Return => {
+                writer.text_fields(&[("err", &text)]);
+                return Ok(());
             }
-            Err(Raised::Reply(text)) => one(Value::Table(error_table(lua, &text)?)),
-            Err(other) => Err(other),
+            other => other?,
+        };
+
+        // A command can take long, too.
+        budget.check()?;
+        match self.execute(command, budget) {
+            Reply::Error(text) if on_error == OnError::Raise => Err(Raised::Reply(coded(&text))),
+            reply => Ok(writer.reply(&reply)?),
         }
     }
 
-    fn set_protocol(&mut self, _: &Lua, arguments: &Arguments<'_>) -> Results {
+    fn set_protocol(&mut self, arguments: &Arguments<'_>) -> Results {
         let [version] = arguments.all else {
             return raise("redis.setresp() requires one argument.");
         };
@@ -139,8 +159,9 @@ impl Session {
     }
 
     /// `redis.acl_check_cmd`.
-    fn may_call(&mut self, _: &Lua, arguments: &Arguments<'_>) -> Results {
-        let command = command(arguments)?;
+    fn may_call(&mut self, arguments: &Arguments<'_>) -> Results {
+        let borrowed: Vec<_> = arguments.all.iter().map(borrowed).collect();
+        let command = command(&borrowed, arguments.budget)?;
         if self.host.knows(&command) {
             one(Value::Boolean(self.host.permits(&command)))
         } else {
@@ -149,35 +170,41 @@ impl Session {
     }
 }
 
-/// Whether a reply takes little memory: its texts are short, and it has at most `left` elements.
-fn is_short(reply: &Reply, left: &mut usize) -> bool {
-    let Some(rest) = left.checked_sub(1) else { return false };
-    *left = rest;
-    match reply {
-        Reply::Bulk(text) | Reply::Status(text) => text.len() <= SHORT_LEN_BYTES,
-        Reply::Integer(_) | Reply::Double(_) | Reply::Bool(_) | Reply::Null | Reply::NullArray => {
-            true
-        }
-        Reply::Array(items) | Reply::Set(items) => items.iter().all(|item| is_short(item, left)),
-        Reply::Map(pairs) | Reply::Pairs(pairs) => {
-            pairs.iter().all(|(first, second)| is_short(first, left) && is_short(second, left))
-        }
-        _ => false,
+fn borrowed(argument: &Argument) -> Borrowed<'_> {
+    match argument {
+        Argument::Text(text) => Borrowed::Text(text),
+        Argument::Other(Value::Integer(number)) => Borrowed::Number(*number as mlua::Number),
+        Argument::Other(Value::Number(number)) => Borrowed::Number(*number),
+        Argument::Other(_) => Borrowed::Other,
     }
 }
 
-/// The arguments of a command.
-fn command(arguments: &Arguments<'_>) -> Result<Vec<Bytes>, Raised> {
-    if arguments.all.is_empty() {
+/// The arguments of a command. Its texts share one buffer.
+fn command(arguments: &[Borrowed<'_>], budget: &Budget) -> Result<Vec<Bytes>, Raised> {
+    if arguments.is_empty() {
         return raise("Please specify at least one argument for this redis lib call");
     }
-    let mut texts = Vec::with_capacity(arguments.all.len());
-    for argument in arguments.all {
+
+    let len_of = |argument: &Borrowed<'_>| match argument {
+        Borrowed::Text(text) => text.len(),
+        _ => 0,
+    };
+    let len_bytes: usize = arguments.iter().map(len_of).sum();
+    if len_bytes > ARGUMENTS_LEN_MAX_BYTES {
+        return Err(Raised::Here("the arguments are too long".to_owned()));
+    }
+    budget.spend_bytes(len_bytes)?;
+
+    let mut buffer = BytesMut::with_capacity(len_bytes);
+    let mut texts = Vec::with_capacity(arguments.len());
+    for argument in arguments {
         texts.push(match argument {
-            Argument::Text(text) => text.clone(),
-            Argument::Other(Value::Integer(number)) => double_text(*number as mlua::Number).into(),
-            Argument::Other(Value::Number(number)) => double_text(*number).into(),
-            Argument::Other(_) => {
+            Borrowed::Text(text) => {
+                buffer.extend_from_slice(text);
+                buffer.split().freeze()
+            }
+            Borrowed::Number(number) => double_text(*number).into(),
+            Borrowed::Other => {
                 return raise("Lua redis lib command arguments must be strings or integers");
             }
         });

@@ -1,9 +1,9 @@
 //! Converts replies to Lua values and back, as Redis does.
 
-use crate::lua::budget::{Budget, STEP_LEN_BYTES, Stopped};
-use crate::lua::item::{item, sequence};
+use crate::lua::budget::{Budget, STEP_LEN_BYTES, Spent, Stopped};
 use bytes::Bytes;
-use mlua::{Either, Lua, LuaString, Table, Value};
+use mlua::{Lua, LuaString, Table, Value};
+use quorate_lua_stack::Values;
 use quorate_resp::{Protocol, Reply, double_text};
 
 /// The maximum depth of nested tables in a reply. Beyond it, the reply contains an error.
@@ -33,95 +33,115 @@ pub(crate) fn error_table(lua: &Lua, text: &[u8]) -> mlua::Result<Table> {
     Ok(table)
 }
 
-/// A table with a single field.
-fn field(lua: &Lua, name: &str, value: Value) -> mlua::Result<Value> {
-    let table = lua.create_table_with_capacity(0, 1)?;
-    table.raw_set(name, value)?;
-    Ok(Value::Table(table))
+/// Describes the replies of commands as the values that a script gets.
+pub(crate) struct ReplyWriter<'a> {
+    pub(crate) out: &'a mut Values,
+    /// The version that the script uses.
+    pub(crate) protocol: Protocol,
+    pub(crate) budget: &'a Budget,
 }
 
-/// The reply of a command for a script that uses this version of the protocol.
-pub(crate) fn to_lua(
-    lua: &Lua,
-    reply: &Reply,
-    protocol: Protocol,
-    budget: &Budget,
-) -> mlua::Result<Value> {
-    budget.spend(1)?;
+impl ReplyWriter<'_> {
+    pub(crate) fn reply(&mut self, reply: &Reply) -> Result<(), Spent> {
+        self.budget.spend(1)?;
 
-    let is_3 = protocol == Protocol::Resp3;
-    let text = |text: &[u8]| lua.create_string(text).map(Value::String);
-    Ok(match reply {
-        Reply::Memoized(memoized) => to_lua(lua, memoized.reply(), protocol, budget)?,
-        Reply::Status(status) => field(lua, "ok", text(status)?)?,
-        Reply::Error(error) => {
-            let table = error_table(lua, &coded(error))?;
-            table.raw_set("ignore_error_stats_update", true)?;
-            Value::Table(table)
-        }
-        Reply::Integer(number) => Value::Number(*number as mlua::Number),
-        Reply::Bulk(bytes) => text(bytes)?,
-
-        Reply::Null | Reply::NullArray if is_3 => Value::Nil,
-        Reply::Null | Reply::NullArray => Value::Boolean(false),
-        Reply::Bool(flag) if is_3 => Value::Boolean(*flag),
-        Reply::Bool(flag) => Value::Integer(i64::from(*flag)),
-        Reply::Double(number) if is_3 => field(lua, "double", Value::Number(*number))?,
-        Reply::Double(number) => text(double_text(*number).as_bytes())?,
-        Reply::BigNumber(digits) if is_3 => field(lua, "big_number", text(digits)?)?,
-        Reply::BigNumber(digits) => text(digits)?,
-        Reply::Verbatim { kind, text: content } if is_3 => {
-            let table = lua.create_table()?;
-            table.raw_set("format", text(kind)?)?;
-            table.raw_set("string", text(content)?)?;
-            field(lua, "verbatim_string", Value::Table(table))?
-        }
-        Reply::Verbatim { text: content, .. } => text(content)?,
-
-        Reply::Set(members) if is_3 => {
-            let table = lua.create_table_with_capacity(0, members.len())?;
-            for member in members {
-                table.raw_set(to_lua(lua, member, protocol, budget)?, true)?;
+        let is_3 = self.protocol == Protocol::Resp3;
+        match reply {
+            Reply::Memoized(memoized) => self.reply(memoized.reply())?,
+            Reply::Status(status) => self.text_fields(&[("ok", status)]),
+            Reply::Error(error) => {
+                self.begin_field("err");
+                self.out.text(&coded(error));
+                self.out.text(b"ignore_error_stats_update");
+                self.out.boolean(true);
+                self.out.end();
             }
-            field(lua, "set", Value::Table(table))?
-        }
-        Reply::Map(pairs) | Reply::Table(pairs) if is_3 => {
-            let table = lua.create_table_with_capacity(0, pairs.len())?;
-            for (key, value) in pairs {
-                let key = to_lua(lua, key, protocol, budget)?;
-                table.raw_set(key, to_lua(lua, value, protocol, budget)?)?;
-            }
-            field(lua, "map", Value::Table(table))?
-        }
-        // The table of version 3 is above.
-        Reply::Pairs(pairs) | Reply::Table(pairs) if is_3 || matches!(reply, Reply::Table(_)) => {
-            let table = lua.create_table_with_capacity(pairs.len(), 0)?;
-            for (place, (first, second)) in (1i64..).zip(pairs) {
-                table.raw_set(place, array(lua, [first, second].into_iter(), protocol, budget)?)?;
-            }
-            Value::Table(table)
-        }
-        Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Table(pairs) => {
-            array(lua, pairs.iter().flat_map(|(first, second)| [first, second]), protocol, budget)?
-        }
-        Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
-            array(lua, items.iter(), protocol, budget)?
-        }
-    })
-}
+            Reply::Integer(number) => self.out.number(*number as mlua::Number),
+            Reply::Bulk(bytes) => self.out.text(bytes),
 
-/// A missing element leaves a gap in version 3, so each has its place.
-fn array<'a>(
-    lua: &Lua,
-    items: impl Iterator<Item = &'a Reply>,
-    protocol: Protocol,
-    budget: &Budget,
-) -> mlua::Result<Value> {
-    let converted = |reply: &'a Reply| match reply {
-        Reply::Bulk(text) => budget.spend(1).map_err(Into::into).and_then(|()| item(lua, text)),
-        other => to_lua(lua, other, protocol, budget).map(Either::Right),
-    };
-    sequence(lua, items.map(converted)).map(Value::Table)
+            Reply::Null | Reply::NullArray if is_3 => self.out.nil(),
+            Reply::Null | Reply::NullArray => self.out.boolean(false),
+            Reply::Bool(flag) if is_3 => self.out.boolean(*flag),
+            Reply::Bool(flag) => self.out.number(u8::from(*flag).into()),
+            Reply::Double(number) if is_3 => {
+                self.begin_field("double");
+                self.out.number(*number);
+                self.out.end();
+            }
+            Reply::Double(number) => self.out.text(double_text(*number).as_bytes()),
+            Reply::BigNumber(digits) if is_3 => self.text_fields(&[("big_number", digits)]),
+            Reply::BigNumber(digits) => self.out.text(digits),
+            Reply::Verbatim { kind, text } if is_3 => {
+                self.begin_field("verbatim_string");
+                self.text_fields(&[("format", kind), ("string", text)]);
+                self.out.end();
+            }
+            Reply::Verbatim { text, .. } => self.out.text(text),
+
+            Reply::Set(members) if is_3 => {
+                let is_member = Reply::Bool(true);
+                self.map("set", members.iter().map(|member| (member, &is_member)))?;
+            }
+            Reply::Map(pairs) | Reply::Table(pairs) if is_3 => {
+                self.map("map", pairs.iter().map(|(key, value)| (key, value)))?;
+            }
+            // The table of version 3 is above.
+            Reply::Pairs(pairs) | Reply::Table(pairs)
+                if is_3 || matches!(reply, Reply::Table(_)) =>
+            {
+                self.out.begin_array(pairs.len());
+                pairs.iter().try_for_each(|(first, second)| self.array([first, second]))?;
+                self.out.end();
+            }
+            Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Table(pairs) => {
+                self.array(pairs.iter().flat_map(|(first, second)| [first, second]))?;
+            }
+            Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => self.array(items)?,
+        }
+        Ok(())
+    }
+
+    /// A table with these texts.
+    pub(crate) fn text_fields(&mut self, fields: &[(&str, &[u8])]) {
+        self.out.begin_map(fields.len());
+        for (name, text) in fields {
+            self.out.text(name.as_bytes());
+            self.out.text(text);
+        }
+        self.out.end();
+    }
+
+    /// Begins a table. The next value is its field `name`.
+    fn begin_field(&mut self, name: &str) {
+        self.out.begin_map(1);
+        self.out.text(name.as_bytes());
+    }
+
+    /// A missing element leaves a gap in version 3, so each has its place.
+    fn array<'r>(&mut self, items: impl IntoIterator<Item = &'r Reply>) -> Result<(), Spent> {
+        let mut items = items.into_iter();
+        self.out.begin_array(items.size_hint().0);
+        items.try_for_each(|item| self.reply(item))?;
+        self.out.end();
+        Ok(())
+    }
+
+    /// A table whose field `name` is a table with these pairs.
+    fn map<'r>(
+        &mut self,
+        name: &str,
+        pairs: impl ExactSizeIterator<Item = (&'r Reply, &'r Reply)>,
+    ) -> Result<(), Spent> {
+        self.begin_field(name);
+        self.out.begin_map(pairs.len());
+        for (key, value) in pairs {
+            self.reply(key)?;
+            self.reply(value)?;
+        }
+        self.out.end();
+        self.out.end();
+        Ok(())
+    }
 }
 
 /// The integer part, as C converts it on x86-64.

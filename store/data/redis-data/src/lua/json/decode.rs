@@ -1,9 +1,10 @@
 //! Reads JSON into Lua values. It accepts what `lua-cjson` accepts, which is more than JSON.
 
-use super::{Settings, null};
+use super::Settings;
 use crate::lua::budget::Budget;
 use crate::lua::native::Raised;
-use mlua::{Lua, Number, Table, Value};
+use mlua::Number;
+use quorate_lua_stack::Values;
 use quorate_resp::parse_double;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -43,7 +44,7 @@ impl Token {
 }
 
 pub(super) struct Parser<'a> {
-    lua: &'a Lua,
+    out: Values,
     text: &'a [u8],
     settings: Settings,
     budget: &'a Budget,
@@ -54,23 +55,19 @@ pub(super) struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    pub(super) fn new(
-        lua: &'a Lua,
-        text: &'a [u8],
-        settings: Settings,
-        budget: &'a Budget,
-    ) -> Parser<'a> {
-        Parser { lua, text, settings, budget, at: 0, begin: 0 }
+    pub(super) fn new(text: &'a [u8], settings: Settings, budget: &'a Budget) -> Parser<'a> {
+        let out = Values::new(budget.values_max_bytes());
+        Parser { out, text, settings, budget, at: 0, begin: 0 }
     }
 
-    pub(super) fn parse(mut self) -> Result<Value, Raised> {
+    pub(super) fn parse(mut self) -> Result<Values, Raised> {
         if self.text.len() >= 2 && self.text[..2].contains(&0) {
             return Err(Raised::Here("JSON parser does not support UTF-16 or UTF-32".to_owned()));
         }
         let first = self.next();
-        let value = self.value(first, 0)?;
+        self.value(first, 0)?;
         match self.next() {
-            Token::End => Ok(value),
+            Token::End => Ok(self.out),
             other => Err(self.unexpected("the end", &other)),
         }
     }
@@ -83,17 +80,26 @@ impl<'a> Parser<'a> {
         ))
     }
 
-    fn value(&mut self, token: Token, depth: usize) -> Result<Value, Raised> {
+    fn value(&mut self, token: Token, depth: usize) -> Result<(), Raised> {
         self.budget.spend(1)?;
-        Ok(match token {
-            Token::Text(text) => Value::String(self.lua.create_string(text)?),
-            Token::Number(number) => Value::Number(number),
-            Token::Boolean(flag) => Value::Boolean(flag),
-            Token::Null => null(),
-            Token::ObjectBegin => Value::Table(self.object(depth + 1)?),
-            Token::ArrayBegin => Value::Table(self.array(depth + 1)?),
+        match token {
+            Token::Text(text) => self.out.text(&text),
+            Token::Number(number) => self.out.number(number),
+            Token::Boolean(flag) => self.out.boolean(flag),
+            Token::Null => self.out.null(),
+            Token::ObjectBegin => {
+                self.out.begin_map(0);
+                self.object(depth + 1)?;
+                self.out.end();
+            }
+            Token::ArrayBegin => {
+                self.out.begin_array(0);
+                self.array(depth + 1)?;
+                self.out.end();
+            }
             other => return Err(self.unexpected("value", &other)),
-        })
+        }
+        Ok(())
     }
 
     fn check_depth(&self, depth: usize) -> Result<(), Raised> {
@@ -105,12 +111,11 @@ impl<'a> Parser<'a> {
         Err(Raised::Here(text))
     }
 
-    fn object(&mut self, depth: usize) -> Result<Table, Raised> {
+    fn object(&mut self, depth: usize) -> Result<(), Raised> {
         self.check_depth(depth)?;
-        let table = self.lua.create_table()?;
         let mut token = self.next();
         if token == Token::ObjectEnd {
-            return Ok(table);
+            return Ok(());
         }
         loop {
             let Token::Text(key) = token else {
@@ -120,34 +125,31 @@ impl<'a> Parser<'a> {
                 Token::Colon => {}
                 other => return Err(self.unexpected("colon", &other)),
             }
+            self.out.text(&key);
             let next = self.next();
-            let value = self.value(next, depth)?;
-            table.raw_set(self.lua.create_string(key)?, value)?;
+            self.value(next, depth)?;
             match self.next() {
-                Token::ObjectEnd => return Ok(table),
+                Token::ObjectEnd => return Ok(()),
                 Token::Comma => token = self.next(),
                 other => return Err(self.unexpected("comma or object end", &other)),
             }
         }
     }
 
-    fn array(&mut self, depth: usize) -> Result<Table, Raised> {
+    fn array(&mut self, depth: usize) -> Result<(), Raised> {
         self.check_depth(depth)?;
-        let table = self.lua.create_table()?;
         let mut token = self.next();
         if token == Token::ArrayEnd {
-            return Ok(table);
+            return Ok(());
         }
-        for place in 1i64.. {
-            let value = self.value(token, depth)?;
-            table.raw_set(place, value)?;
+        loop {
+            self.value(token, depth)?;
             match self.next() {
-                Token::ArrayEnd => break,
+                Token::ArrayEnd => return Ok(()),
                 Token::Comma => token = self.next(),
                 other => return Err(self.unexpected("comma or array end", &other)),
             }
         }
-        Ok(table)
     }
 
     fn next(&mut self) -> Token {

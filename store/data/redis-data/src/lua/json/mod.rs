@@ -108,7 +108,7 @@ pub(crate) fn table(lua: &Lua, shared: &Shared) -> mlua::Result<Table> {
         check_count(arguments)?;
         let text = arguments.text(lua, 1)?;
         let settings = *settings.0.hold();
-        one(Parser::new(lua, &text, settings, arguments.budget).parse()?)
+        one(Parser::new(&text, settings, arguments.budget).parse()?.create(lua)?)
     })?;
     add_settings(lua, &table, shared)?;
     table.raw_set("null", null())?;
