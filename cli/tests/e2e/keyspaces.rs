@@ -254,6 +254,30 @@ fn a_keyspace_with_data_gets_replicas_and_splits() {
 }
 
 #[test]
+fn a_split_asks_before_it_separates_the_keys_of_a_script() {
+    let cluster = &Cluster::start(&launcher());
+    let script = "EVAL return(redis.call('incr',ARGV[1])) 1 jobs:mail:id jobs:mail:wait";
+    let wait_for = |text: &str, arguments: &[&str]| {
+        wait_until(text, || {
+            let mut command = quorate();
+            let output = command.args(arguments).args(["--endpoints", &cluster.endpoints()]);
+            String::from_utf8_lossy(&output.output().unwrap().stdout).contains(text)
+        });
+    };
+    check(cluster, "alter redis --replicas 3 --yes", 0, "altered");
+
+    expect(cluster, 0, 0, "EVAL return(redis.call('scan',0)) 0", "Array");
+    expect(cluster, 0, 0, script, "Integer(1)");
+    wait_for("jobs:{mail}:*", &["keyspace", "alter", "redis", "--shards", "2", "--dry-run"]);
+    check(cluster, "split redis", 1, "jobs:mail:* (with a hash tag: jobs:{mail}:*)");
+    check(cluster, "split redis --yes", 0, "has 2 shards");
+
+    expect(cluster, 0, 0, "EVAL return(redis.call('scan',0)) 0", "concerns all shards");
+    expect(cluster, 0, 0, script, "Integer(2)");
+    wait_for("scripts-span-slots", &["status", "--check", "--json"]);
+}
+
+#[test]
 fn the_limit_of_whole_values_is_the_same_before_and_after_a_split() {
     let cluster = Cluster::start(&crate::harness::cluster::steady().nodes(1));
     cluster.run("keyspace alter redis --replicas 3 --yes");

@@ -114,7 +114,8 @@ pub struct Finding {
     pub problem: String,
     /// When it began, as a Unix time in seconds. `None` if no node knows it.
     pub since_unix_s: Option<u64>,
-    /// The key or the pattern of keys, if the reader may see it. No other field contains data of clients.
+    /// The key or the pattern of keys, if the reader may see it. No other field contains data of
+    /// clients.
     pub key: Option<String>,
     /// The keyspaces whose clients notice it, or will do so first.
     pub affects: Vec<String>,

@@ -60,7 +60,8 @@ impl<'a> SpanningScripts<'a> {
         let name = prefix.trim_end_matches(is_separator);
         let start = name.rfind([':', '/']).map_or(0, |at| at + 1);
 
-        let (before, tag, after) = (&name[..start], &name[start..], &prefix[name.len()..]);
+        let (before, tag) = name.split_at(start);
+        let after = &prefix[name.len()..];
         (!tag.is_empty()).then(|| format!("{prefix}* (with a hash tag: {before}{{{tag}}}{after}*)"))
     }
 }

@@ -113,8 +113,9 @@ fn spanning_scripts(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Fi
     let reports = keyspace.reports.iter().map(|(_, report)| *report);
     let scripts = SpanningScripts::find(reports, cluster.unix_s)?;
     let max = declaration.split_len_bytes();
-    let large = keyspace
-        .numbers(|shard| shard.newest.replica.as_ref().is_some_and(|own| own.len_bytes > max));
+    let large = keyspace.numbers(|shard| {
+        shard.newest.replica.as_ref().is_some_and(|replica| replica.len_bytes > max)
+    });
 
     let problem = if scripts.separated_s_ago().is_some_and(|ago_s| ago_s < SEPARATED_SHOWN_S) {
         format!("Scripts in {name} use keys of several shards, which makes them slow.")

@@ -49,6 +49,7 @@ mod execution;
 mod failure;
 mod inspect;
 mod interpreter;
+mod key_span;
 mod limits;
 mod lua;
 mod number;
@@ -95,6 +96,7 @@ pub use execution::prefetch::TOGETHER;
 pub use execution::wait::{Served, Waiting};
 pub use failure::known as errors;
 pub use inspect::{DatabaseSize, Held};
+pub use key_span::SpanningScript;
 pub use limits::cache_budget::{
     CacheBudget, CacheShare, CacheUsage, ProcessMemory, ShardUsage, usable_memory_bytes,
 };
@@ -110,7 +112,6 @@ pub use rights::{Rights, Span};
 pub use scope::Unshardable;
 pub use shards::element_move::{ElementMove, MoveDecision};
 pub use shards::in_shard::{WHOLE_VALUES_MAX_BYTES, too_large};
-pub use shards::key_span::SpanningScript;
 pub use shards::shard_request::{
     BarrierRequest, CrossShardTransaction, Decision, DryRun, DryRunInput, LockId, SESSION_LOST,
     ShardRequest, ShardResponse, Step, Vote,

@@ -2,8 +2,8 @@
 
 use crate::call::RemoteCall;
 use crate::databases::slot::{SLOTS, has_tag, slot};
+use crate::key_span::{KeySpan, SpanningScript};
 use crate::refusal::Refusal;
-use crate::shards::key_span::{KeySpan, SpanningScript};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -119,7 +119,7 @@ impl KeyScope {
 
     /// A script has ended.
     pub(crate) fn note_script(&mut self, at_ms: i64, span: &KeySpan) {
-        if let Some(script) = span.judge(self, at_ms) {
+        if let Some(script) = span.judge(self.slots(), self.is_dry_run(), at_ms) {
             self.spanning_script = Some(script);
         }
     }

@@ -422,3 +422,29 @@ fn binary_texts_reach_a_script_unchanged() {
     let expect = texts.map(|text| Reply::Bulk(Bytes::copy_from_slice(text))).to_vec();
     assert_eq!(evaluated.outcome, Outcome::Reply(Reply::Array(expect)));
 }
+
+/// The slots of `q:a`, `q:b` and `q:c` are 14,817, 2,434 and 6,563.
+#[test]
+fn a_script_is_noted_if_the_next_split_would_separate_its_keys() {
+    const GET: &str = "return redis.call('GET', ARGV[1])";
+    let [whole, lower_half] = [Some(0..=16_383), Some(0..=8191)];
+    for (slots, script, keys, expect) in [
+        (&whole, GET, &["1", "q:a", "q:b"][..], Some(("q:", None))),
+        (&None, "return 1", &["2", "q:a", "q:b"], Some(("q:", None))),
+        (&whole, GET, &["1", "{q}:a", "{q}:b"], None),
+        (&whole, GET, &["1", "q:c", "q:b"], None),
+        (&lower_half, GET, &["1", "q:c", "q:b"], Some(("q:", None))),
+        (&whole, "return redis.call('SCAN', 0)", &["0"], Some(("", Some("scan")))),
+        (&lower_half, "return redis.call('SCAN', 0)", &["0"], None),
+    ] {
+        let mut dataset = Dataset::new(1);
+        dataset.record();
+        dataset.set_slots(slots.clone());
+        let reply = reply(&evaluate(&mut dataset, &[&["EVAL", script], keys].concat()));
+        assert_eq!(reply.contains("all shards"), script.contains("SCAN") && *slots == lower_half);
+
+        let noted = dataset.spanning_script();
+        let noted = noted.as_ref().map(|script| (script.prefix(), script.command));
+        assert_eq!(noted, expect.map(|(prefix, command)| (prefix.as_bytes(), command)), "{keys:?}");
+    }
+}

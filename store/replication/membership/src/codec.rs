@@ -177,7 +177,7 @@ mod tests {
         };
         check(
             &MemberCommand::Report { shards: [(GroupId(5), usage)].into() },
-            &[&[59, 1, 5, 9, 70, 1, 3]],
+            &[&[59, 1, 5, 9, 70, 1, 3, 1]],
         );
         check(&MemberCommand::Rebalance, &[&[58]]);
         let member = Member { region: "eu".to_owned(), weight: 2, ..member };

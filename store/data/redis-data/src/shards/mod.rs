@@ -10,7 +10,6 @@
 pub(crate) mod dry_run;
 pub(crate) mod element_move;
 pub(crate) mod in_shard;
-pub(crate) mod key_span;
 pub(crate) mod prepare;
 pub(crate) mod request_codec;
 pub(crate) mod shard_request;

@@ -7,9 +7,9 @@
 //! between them, the replica remembers the run, and its keyspace does not split by itself.
 
 use crate::databases::slot::{SLOTS, bucket};
-use crate::scope::KeyScope;
 use bytes::Bytes;
 use quorate_types::BUCKETS;
+use std::ops::RangeInclusive;
 
 /// A longer prefix is shortened.
 const PREFIX_LEN_MAX_BYTES: usize = 39;
@@ -66,16 +66,21 @@ impl KeySpan {
         self.command = Some(command);
     }
 
-    /// `None` if the next split of the shard with this scope would leave the keys together.
-    pub(crate) fn judge(&self, scope: &KeyScope, at_ms: i64) -> Option<SpanningScript> {
-        let is_separated = scope.is_dry_run();
+    /// `None` if the next split of the shard with these slots would leave the keys together.
+    /// `is_separated` is set for a dry run.
+    pub(crate) fn judge(
+        &self,
+        slots: Option<&RangeInclusive<u16>>,
+        is_separated: bool,
+        at_ms: i64,
+    ) -> Option<SpanningScript> {
         let (common, lowest, highest) = match &self.keys {
             Some((common, lowest, highest)) => (&common[..], *lowest, *highest),
             None => (&[][..], 0, 0),
         };
 
         // A dry run knows no shards, but it happens only for keys of several ones.
-        let middle = if is_separated { highest.into() } else { middle_bucket(scope) };
+        let middle = if is_separated { highest.into() } else { middle_bucket(slots) };
         let is_spanning = u16::from(lowest) < middle && middle <= highest.into();
         if !is_spanning && self.command.is_none() {
             return None;
@@ -91,7 +96,7 @@ impl KeySpan {
 }
 
 /// The first bucket that the next split would move, as in `ShardSet::middle`.
-fn middle_bucket(scope: &KeyScope) -> u16 {
-    let (start, end) = scope.slots().map_or((0, SLOTS), |slots| (*slots.start(), slots.end() + 1));
+fn middle_bucket(slots: Option<&RangeInclusive<u16>>) -> u16 {
+    let (start, end) = slots.map_or((0, SLOTS), |slots| (*slots.start(), slots.end() + 1));
     start.midpoint(end) / (SLOTS / BUCKETS)
 }
