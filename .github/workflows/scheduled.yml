@@ -63,12 +63,14 @@ jobs:
           - bench overload
           - bench partial-failures
           - bench instructions
+          - bench levels
           - bench saga-timers
           - bench saga-timers --backlog
           - trial shop
           - trial bounds
           - bench teams flood
           - bench teams idle
+          - bench training
           - compat upgrade
           - trial doc-commands
     runs-on: ubuntu-24.04

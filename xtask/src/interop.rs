@@ -86,6 +86,10 @@ pub const BENCH: &[Trial] = &[
         about: "count the instructions of Redis commands, and fail above their limits",
     },
     Trial {
+        name: "levels",
+        about: "measure the latency and CPU time of each consistency level, in one room and over three regions",
+    },
+    Trial {
         name: "overload",
         about: "send three times the capacity over each protocol, and fail unless 70 % of it is answered in time; `--only REGEX`",
     },
@@ -116,6 +120,10 @@ pub const BENCH: &[Trial] = &[
     Trial {
         name: "teams",
         about: "measure the latency of one team while another one floods (`flood`), or what idle keyspaces cost (`idle`)",
+    },
+    Trial {
+        name: "training",
+        about: "run the load with which `cargo xtask release` optimizes its program",
     },
 ];
 
@@ -201,15 +209,20 @@ pub(crate) fn is_help(argument: &str) -> bool {
 /// # Errors
 /// As [`steps::cargo`].
 pub fn run(root: &Path, name: &str, arguments: &[String]) -> Result<(), String> {
+    steps::run(&mut command(root, name, arguments))
+}
+
+/// The command that [`run`] runs.
+pub(crate) fn command(root: &Path, name: &str, arguments: &[impl AsRef<str>]) -> Command {
     let start = ["run", "--quiet", "--locked", "--bin", "interop", "--", name];
-    let arguments = arguments.iter().map(String::as_str);
+    let arguments = arguments.iter().map(AsRef::as_ref);
 
     // Otherwise, the launcher gives the nodes unequal numbers of cores.
     let cores = std::thread::available_parallelism().map_or(1, usize::from).to_string();
     let is_measurement = BENCH.iter().any(|trial| trial.name == name);
     let environment = is_measurement.then_some(("QUORATE_CORES", cores.as_str()));
 
-    steps::cargo(
+    steps::cargo_command(
         root,
         &start.into_iter().chain(arguments).collect::<Vec<_>>(),
         environment.as_slice(),

@@ -11,6 +11,7 @@ mod deny;
 pub mod fuzz;
 pub mod interop;
 pub mod packages;
+mod profile_guided;
 mod release;
 pub mod sim;
 mod site;

@@ -6,7 +6,7 @@
 //! of the packages are in `packaging/`.
 
 use crate::steps::{self, run as execute};
-use crate::{binary, packages};
+use crate::{packages, profile_guided};
 use std::env::consts::ARCH;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,6 @@ use std::process::Command;
 
 const USAGE: &str = "options:
   --binary FILE   package this program instead of building one";
-const BUILD: [&str; 4] = ["build", "--locked", "--profile=dist", "--package=quorate-cli"];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
 /// The user of the container image. Volumes must be writable for it.
@@ -23,16 +22,13 @@ const IMAGE_USER: &str = "65532";
 const SERVE: &str =
     "serve --data-dir /var/lib/quorate --listen-client 0.0.0.0:2379 --listen-redis 0.0.0.0:6379";
 
-/// Builds the program with the profile `dist`, and packages it.
+/// Builds the program with profile-guided optimization, and packages it.
 ///
 /// # Errors
 /// The failed command, or an invalid option.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let program = match arguments {
-        [] => {
-            steps::cargo(root, &BUILD, &[])?;
-            binary::dir(root, Some("dist")).join("quorate")
-        }
+        [] => profile_guided::build(root, &empty(root.join("target/profile"))?)?,
         [flag, program] if flag == "--binary" => PathBuf::from(program),
         _ => return Err(USAGE.to_owned()),
     };

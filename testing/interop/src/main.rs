@@ -43,6 +43,7 @@ mod redis_suite;
 mod shop;
 mod splits;
 mod teams;
+mod training;
 mod upgrade;
 
 use std::path::Path;
@@ -52,7 +53,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 34] = [
+const COMMANDS: [(&str, Run); 36] = [
     ("backup", backup::run),
     ("bounds", bounds::run),
     ("chaos-clients", chaos_clients::run),
@@ -67,6 +68,7 @@ const COMMANDS: [(&str, Run); 34] = [
     ("instructions", instructions::run),
     ("jobs", jobs::run),
     ("kafka", kafka::run),
+    ("levels", performance::levels::run),
     ("neighbor", neighbor::run),
     ("openapi", openapi::run),
     ("overload", neighbor::overload),
@@ -85,6 +87,7 @@ const COMMANDS: [(&str, Run); 34] = [
     ("split-speed", splits::speed),
     ("shop", shop::run),
     ("teams", teams::run),
+    ("training", training::run),
     ("upgrade", upgrade::run),
     ("doc-commands", doc_commands::run),
 ];

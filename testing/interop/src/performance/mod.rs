@@ -8,6 +8,7 @@
 
 mod chart;
 mod etcd_requests;
+pub mod levels;
 mod machine;
 mod page;
 mod programs;
