@@ -139,8 +139,8 @@ fn commands_that_can_lose_data_or_change_many_sagas_ask() {
         "yes",
         true,
         "kv delete, kv txn, kv compact, kv lease revoke, keyspace alter, keyspace apply, keyspace delete, import, \
-         backup enable, backup disable, backup restore, member remove, member replace, member recover, member fork, \
-         user delete, role delete, saga definition delete, saga service delete, saga cancel, saga done, saga not-done, saga retry, \
+         keyspace split, backup enable, backup disable, backup restore, member remove, member replace, member recover, \
+         member fork, user delete, role delete, saga definition delete, saga service delete, saga cancel, saga done, saga not-done, saga retry, \
          saga upgrade, saga pause, saga resume, snapshot save, user disable",
     );
 }

@@ -147,7 +147,7 @@ impl Endpoint {
         let Endpoint::Started(cluster) = self else { return Ok(()) };
         let convert =
             format!("keyspace alter redis --replicas 3 --shards {} --yes", 1 + round / 4 % 3);
-        let line = if round.is_multiple_of(4) { &convert } else { "keyspace split redis" };
+        let line = if round.is_multiple_of(4) { &convert } else { "keyspace split redis --yes" };
         let output = std::process::Command::new(&cluster.binary)
             .args(line.split(' '))
             .args(["--endpoints", &cluster.client_address])

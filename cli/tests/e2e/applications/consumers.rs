@@ -44,7 +44,7 @@ fn a_leaderboard_with_shards_gets_each_score_once_through_a_split_and_a_killed_n
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(&steady());
     cluster.run("keyspace create game --level linearizable --data redis --select 1 --replicas 3");
-    cluster.run("keyspace split game --shards 2");
+    cluster.run("keyspace split game --shards 2 --yes");
     let mut game = connect(&cluster, 1);
     assert_eq!(send(&mut game, "LB.CREATE weekly MERGE sum"), Reply::OK);
     let mut source = connect(&cluster, 0);
@@ -58,7 +58,7 @@ fn a_leaderboard_with_shards_gets_each_score_once_through_a_split_and_a_killed_n
     );
     let consumer = start(&line.split(' ').collect::<Vec<_>>(), &dir.path().join("log"));
     wait_until("the consumer has begun", || send(&mut game, "EXISTS bad") == Reply::Integer(1));
-    cluster.run("keyspace split game --shards 3");
+    cluster.run("keyspace split game --shards 3 --yes");
     cluster[2].kill();
     assert!(consumer.wait().success());
 

@@ -180,7 +180,7 @@ fn each_service_keeps_its_state_through_each_event() {
     shop.check_row("another team uses the same names", "same");
 
     shop.begin("split");
-    root(&cluster, "keyspace split shop-data --shards 4");
+    root(&cluster, "keyspace split shop-data --shards 4 --yes");
     shop.check_row("a split", "split");
 
     shop.begin("flush");
