@@ -86,6 +86,7 @@ impl Handover {
         let can_lead = |member: &NodeId| {
             *member != raft.id()
                 && raft.is_active(*member)
+                && raft.has_caught_up(*member)
                 && !raft.has_resigned(*member)
                 && !self.backup_reach.avoids(*member, voters)
         };
