@@ -23,6 +23,7 @@ fn calls() -> impl Strategy<Value = Vec<MethodCall>> {
         2 => any::<bool>().prop_map(MethodCall::Boolean),
         4 => any::<i8>().prop_map(MethodCall::Number),
         6 => proptest::collection::vec(any::<u8>(), 0..40).prop_map(MethodCall::Text),
+        1 => (1020..1030usize).prop_map(|len| MethodCall::Text(vec![len as u8; len])),
         2 => (0..9usize).prop_map(MethodCall::Array),
         2 => (0..9usize).prop_map(MethodCall::Map),
         3 => Just(MethodCall::End),
@@ -36,7 +37,7 @@ fn describe(calls: &[MethodCall], values: &mut Values) {
             MethodCall::Nil => values.nil(),
             MethodCall::Boolean(flag) => values.boolean(*flag),
             MethodCall::Number(number) => values.number((*number).into()),
-            MethodCall::Text(text) => values.text(text),
+            MethodCall::Text(text) => values.shared_text(&text.clone().into()),
             MethodCall::Array(capacity) => values.begin_array(*capacity),
             MethodCall::Map(capacity) => values.begin_map(*capacity),
             MethodCall::End => values.end(),
@@ -138,6 +139,16 @@ fn too_many_values_and_too_deep_ones_are_errors() {
         }
     };
     std::thread::Builder::new().stack_size(16 << 20).spawn(check).unwrap().join().unwrap();
+}
+
+#[test]
+fn a_stack_that_cannot_grow_lacks_memory() {
+    let mut values = Values::new(usize::MAX);
+    (0..5000).for_each(|_| values.nil());
+
+    let lua = Lua::new();
+    lua.set_memory_limit(lua.used_memory() + 10_000).unwrap();
+    assert!(matches!(values.create::<()>(&lua), Err(mlua::Error::MemoryError(_))));
 }
 
 #[test]

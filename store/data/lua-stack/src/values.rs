@@ -1,13 +1,20 @@
 //! Describes Lua values, and creates them.
 
+use bytes::Bytes;
 use mlua::ffi::{self, lua_State};
 use mlua::{FromLuaMulti, Lua, Number};
-use std::ffi::c_int;
+use std::ffi::{CStr, c_int};
 
 /// Deeper tables are an error, because each level takes a frame of the thread's stack.
 const DEPTH_MAX: usize = 4_000;
 /// [`Values::clear`] keeps buffers up to this size.
 const KEPT_LEN_BYTES: usize = 32 << 10;
+/// [`Values::shared_text`] copies texts up to this size.
+const COPIED_LEN_MAX_BYTES: usize = 1 << 10;
+/// The stack of a C function has at most this many places: `LUAI_MAXCSTACK`.
+const STACK_MAX: c_int = 8_000;
+/// The text of Lua's own error.
+const NO_MEMORY: &CStr = c"not enough memory";
 
 #[derive(Clone, Copy, Debug)]
 enum Item {
@@ -17,6 +24,8 @@ enum Item {
     Number(Number),
     /// With its length. Its bytes are the next ones in [`Values::texts`].
     Text(usize),
+    /// The next one of [`Values::shared`].
+    SharedText,
     /// With the capacity of the table.
     Array(c_int),
     Map(c_int),
@@ -31,6 +40,7 @@ enum Item {
 pub struct Values {
     items: Vec<Item>,
     texts: Vec<u8>,
+    shared: Vec<Bytes>,
     len_bytes: usize,
     len_max_bytes: usize,
 }
@@ -76,6 +86,19 @@ impl Values {
         self.add(Item::Text(text.len()), text);
     }
 
+    /// As [`Values::text`], but the list keeps no copy of a long one.
+    pub fn shared_text(&mut self, text: &Bytes) {
+        if text.len() <= COPIED_LEN_MAX_BYTES {
+            return self.text(text);
+        }
+
+        self.len_bytes = self.len_bytes.saturating_add(text.len());
+        self.add(Item::SharedText, &[]);
+        if !self.is_too_large() {
+            self.shared.push(text.clone());
+        }
+    }
+
     /// Begins a table. The next values get the indexes from 1 on, and a nil leaves a gap.
     pub fn begin_array(&mut self, capacity: usize) {
         self.add(Item::Array(table_capacity(capacity)), &[]);
@@ -110,6 +133,7 @@ impl Values {
         }
         self.items.clear();
         self.texts.clear();
+        self.shared.clear();
         self.len_bytes = 0;
     }
 
@@ -119,12 +143,17 @@ impl Values {
     /// If the list or the interpreter lacks memory, if a key is nil or NaN, or if the values exceed
     /// Lua's stack. Only garbage is left then.
     pub fn create<T: FromLuaMulti>(&self, lua: &Lua) -> mlua::Result<T> {
-        if self.is_too_large() {
-            return Err(mlua::Error::MemoryError("not enough memory".to_owned()));
-        }
         // SAFETY: `exec_raw` passes a protected state. The closure owns only a reference, and
         // cannot panic.
-        unsafe { lua.exec_raw((), |state| self.push(state)) }
+        let created = unsafe { lua.exec_raw((), |state| self.push(state)) };
+        created.map_err(|error| match error {
+            mlua::Error::RuntimeError(text)
+                if text.as_bytes().starts_with(NO_MEMORY.to_bytes()) =>
+            {
+                mlua::Error::MemoryError(text)
+            }
+            other => other,
+        })
     }
 
     /// Whether [`Values::push`] raises no error, because it neither allocates nor grows the stack.
@@ -139,13 +168,17 @@ impl Values {
     /// `state` runs a C function, and has a free place on its stack. Unless
     /// [`Values::is_one_scalar`], the caller must be ready for an error of Lua.
     pub(crate) unsafe fn push(&self, state: *mut lua_State) {
-        let mut reader = Reader { state, items: self.items.iter(), texts: &self.texts };
+        let mut reader = Reader {
+            state,
+            items: self.items.iter(),
+            texts: &self.texts,
+            shared: self.shared.iter(),
+        };
 
-        // SAFETY: the caller's promises are those of the reader. The text is the one that Lua uses
-        // for its own lack of memory.
+        // SAFETY: the caller's promises are those of the reader.
         unsafe {
             if self.is_too_large() {
-                reader.raise(c"not enough memory");
+                reader.raise(NO_MEMORY);
             }
             while reader.push_next(0) {
                 if reader.items.len() > 0 {
@@ -166,6 +199,7 @@ struct Reader<'a> {
     state: *mut lua_State,
     items: std::slice::Iter<'a, Item>,
     texts: &'a [u8],
+    shared: std::slice::Iter<'a, Bytes>,
 }
 
 impl Reader<'_> {
@@ -177,7 +211,7 @@ impl Reader<'_> {
     unsafe fn push_next(&mut self, depth: usize) -> bool {
         let state = self.state;
 
-        // SAFETY: each arm leaves one value in the free place. Lua copies a text.
+        // SAFETY: each arm leaves one value in the free place.
         unsafe {
             match self.items.next().copied() {
                 None | Some(Item::End) => return false,
@@ -187,15 +221,26 @@ impl Reader<'_> {
                 Some(Item::Number(number)) => ffi::lua_pushnumber(state, number),
                 Some(Item::Text(len)) => {
                     let text = self.texts.split_off(..len).unwrap_or_default();
-                    // The pointer of an empty slice is dangling.
-                    let start = if text.is_empty() { c"".as_ptr() } else { text.as_ptr().cast() };
-                    ffi::lua_pushlstring_(state, start, text.len());
+                    self.push_text(text);
+                }
+                Some(Item::SharedText) => {
+                    let text = self.shared.next().map_or(&[][..], |text| text);
+                    self.push_text(text);
                 }
                 Some(Item::Array(capacity)) => self.push_array(capacity, depth),
                 Some(Item::Map(capacity)) => self.push_map(capacity, depth),
             }
         }
         true
+    }
+
+    /// # Safety
+    /// As [`Values::push`].
+    unsafe fn push_text(&self, text: &[u8]) {
+        // The pointer of an empty slice is dangling.
+        let start = if text.is_empty() { c"".as_ptr() } else { text.as_ptr().cast() };
+        // SAFETY: Lua copies the text into the free place.
+        unsafe { ffi::lua_pushlstring_(self.state, start, text.len()) };
     }
 
     /// # Safety
@@ -252,15 +297,17 @@ impl Reader<'_> {
         // SAFETY: a function begins with 20 free places. So an empty stack has room for the text.
         unsafe {
             if ffi::lua_checkstack(self.state, count) == 0 {
+                // A caller may try again with more memory, so the two causes must differ.
+                let is_full = ffi::lua_gettop(self.state) + count > STACK_MAX;
                 ffi::lua_settop(self.state, 0);
-                self.raise(c"stack overflow (too many results)");
+                self.raise(if is_full { c"stack overflow (too many results)" } else { NO_MEMORY });
             }
         }
     }
 
     /// # Safety
     /// The stack has a free place, and the caller is ready for an error of Lua.
-    unsafe fn raise(&self, text: &std::ffi::CStr) -> ! {
+    unsafe fn raise(&self, text: &CStr) -> ! {
         // SAFETY: these are the promises of the caller.
         unsafe {
             ffi::lua_pushstring_(self.state, text.as_ptr());

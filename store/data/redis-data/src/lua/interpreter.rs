@@ -398,7 +398,7 @@ impl Interpreter {
         for texts in [call.keys, call.arguments] {
             self.budget.spend(texts.len() as u64)?;
             values.begin_array(texts.len());
-            texts.iter().for_each(|text| values.text(text));
+            texts.iter().for_each(|text| values.shared_text(text));
             values.end();
         }
 

@@ -203,7 +203,8 @@ fn command(arguments: &[Borrowed<'_>], budget: &Budget) -> Result<Vec<Bytes>, Ra
                 buffer.extend_from_slice(text);
                 buffer.split().freeze()
             }
-            Borrowed::Number(number) => double_text(*number).into(),
+            // Redis passes -0 as the integer 0.
+            Borrowed::Number(number) => double_text(*number + 0.0).into(),
             Borrowed::Other => {
                 return raise("Lua redis lib command arguments must be strings or integers");
             }

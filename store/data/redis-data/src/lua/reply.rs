@@ -57,7 +57,7 @@ impl ReplyWriter<'_> {
                 self.out.end();
             }
             Reply::Integer(number) => self.out.number(*number as mlua::Number),
-            Reply::Bulk(bytes) => self.out.text(bytes),
+            Reply::Bulk(bytes) => self.out.shared_text(bytes),
 
             Reply::Null | Reply::NullArray if is_3 => self.out.nil(),
             Reply::Null | Reply::NullArray => self.out.boolean(false),
