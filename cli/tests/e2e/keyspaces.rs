@@ -270,6 +270,7 @@ fn a_split_asks_before_it_separates_the_keys_of_a_script() {
     expect(cluster, 0, 0, script, "Integer(1)");
     wait_for("jobs:{mail}:*", &["keyspace", "alter", "redis", "--shards", "2", "--dry-run"]);
     check(cluster, "split redis", 1, "jobs:mail:* (with a hash tag: jobs:{mail}:*)");
+    check(cluster, "split redis", 1, "a script used SCAN. With several shards, it fails.");
     check(cluster, "split redis --yes", 0, "has 2 shards");
 
     expect(cluster, 0, 0, "EVAL return(redis.call('scan',0)) 0", "concerns all shards");

@@ -1,12 +1,14 @@
 //! What the nodes know of scripts whose keys a split would separate, or has separated.
 
-use crate::status::{KeyspaceStatus, RecentScript};
+use crate::status::{KeyspaceStatus, RecentCommand, RecentScript};
 use crate::text::time;
-use quorate_node::shard_policy::SPANNING_SCRIPTS_KEPT;
+use quorate_node::shard_policy::SPANNING_SCRIPTS_KEPT_S;
 
 pub struct SpanningScripts<'a> {
     /// `None` if the node that has run it has restarted.
     newest: Option<&'a RecentScript>,
+    /// The newest command for all keys in a script.
+    command: Option<&'a RecentCommand>,
     /// The present time.
     unix_s: u64,
 }
@@ -18,13 +20,18 @@ impl<'a> SpanningScripts<'a> {
         unix_s: u64,
     ) -> Option<SpanningScripts<'a>> {
         let shards: Vec<_> = reports.flat_map(|report| &report.shards).collect();
-        let newest = shards
-            .iter()
-            .filter_map(|shard| shard.replica.as_ref()?.spanning_script.as_ref())
-            .filter(|script| script.unix_s + SPANNING_SCRIPTS_KEPT.as_secs() > unix_s)
-            .max_by_key(|script| script.unix_s);
-        let is_recorded = shards.iter().any(|shard| shard.has_spanning_scripts);
-        (newest.is_some() || is_recorded).then_some(SpanningScripts { newest, unix_s })
+        let scripts =
+            || shards.iter().filter_map(|shard| shard.replica.as_ref()?.spanning_script.as_ref());
+        let is_recent = |at_s: u64| at_s + SPANNING_SCRIPTS_KEPT_S > unix_s;
+
+        let newest = scripts().max_by_key(|script| script.unix_s);
+        let newest = newest.filter(|script| is_recent(script.unix_s));
+        let command = scripts().filter_map(|script| script.command.as_ref());
+        let command = command.max_by_key(|command| command.unix_s);
+        let command = command.filter(|command| is_recent(command.unix_s));
+
+        let is_recorded = shards.iter().any(|shard| shard.whole_until_unix_s > unix_s);
+        (newest.is_some() || is_recorded).then_some(SpanningScripts { newest, command, unix_s })
     }
 
     /// How many seconds ago such a script has run across shards, if the newest one has.
@@ -37,18 +44,19 @@ impl<'a> SpanningScripts<'a> {
     /// Two sentences without data of clients: what a script has done, and what shards mean for it.
     #[must_use]
     pub fn effect(&self) -> String {
-        let age = |script: &RecentScript| self.unix_s.saturating_sub(script.unix_s).max(1) * 1000;
-        let when = self
-            .newest
-            .map_or("In the last day".to_owned(), |script| format!("{} ago", time(age(script))));
-        match self.newest.and_then(|script| script.command.as_ref()) {
-            Some(command) => {
-                format!("{when}, a script used {command}. With several shards, it fails.")
-            }
-            None => format!(
-                "{when}, a script used keys without a common {{tag}}. Across shards, it can cost 50 times the CPU time."
-            ),
+        let ago =
+            |at_s: u64| format!("{} ago", time(self.unix_s.saturating_sub(at_s).max(1) * 1000));
+        if let Some(RecentCommand { name, unix_s }) = self.command {
+            return format!(
+                "{}, a script used {name}. With several shards, it fails.",
+                ago(*unix_s)
+            );
         }
+
+        let when = self.newest.map_or("In the last day".to_owned(), |script| ago(script.unix_s));
+        format!(
+            "{when}, a script used keys without a common {{tag}}. Across shards, it can cost 50 times the CPU time."
+        )
     }
 
     /// Such as `bull:mail:* (with a hash tag: bull:{mail}:*)`. `None` if the keys have no common
@@ -80,7 +88,7 @@ mod tests {
             ("", None),
         ] {
             let script = RecentScript { prefix: Some(prefix.to_owned()), ..Default::default() };
-            let keys = SpanningScripts { newest: Some(&script), unix_s: 0 }.keys();
+            let keys = SpanningScripts { newest: Some(&script), command: None, unix_s: 0 }.keys();
             assert_eq!(keys.as_deref(), expect);
         }
     }

@@ -508,8 +508,8 @@ pub struct ShardStatus {
     pub hot_bucket: Option<u8>,
     /// Whether its leader is too busy.
     pub is_overloaded: bool,
-    /// Whether its leaders have recently run a script whose keys a split would separate.
-    pub has_spanning_scripts: bool,
+    /// Until then, its scripts prevent automatic splits. 0 if they never have.
+    pub whole_until_unix_s: u64,
     /// Its size, if it should move to this node, but does not fit into the memory yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_memory_bytes: Option<u64>,
@@ -809,8 +809,8 @@ pub struct RecentScript {
     pub unix_s: u64,
     /// Whether it has run across shards.
     pub is_separated: bool,
-    /// Its command for all keys, in uppercase, if it has used one.
-    pub command: Option<String>,
+    /// The last command for all keys in this script or an earlier one.
+    pub command: Option<RecentCommand>,
     /// The text with which all its keys begin. Only `root` gets it.
     pub prefix: Option<String>,
 }

@@ -232,11 +232,11 @@ const CASES: &[Case] = &[
         },
         "note shard-too-large players",
     ),
-    (|world| world.shards(1, 1).for_each(|shard| shard.has_spanning_scripts = true), ""),
+    (|world| world.shards(1, 1).for_each(|shard| shard.whole_until_unix_s = NOW_S + 1), ""),
     (
         |world| {
             world.replica(1, 1).len_bytes = 2 * GB;
-            world.shards(1, 1).for_each(|shard| shard.has_spanning_scripts = true);
+            world.shards(1, 1).for_each(|shard| shard.whole_until_unix_s = NOW_S + 1);
         },
         "note scripts-span-slots players",
     ),

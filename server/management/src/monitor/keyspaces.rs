@@ -115,20 +115,21 @@ fn data(keyspace: &Keyspace, shard: &ShardHandle) -> ReplicaStatus {
         len_bytes,
         can_evict,
         split_needs_bytes: status.split_needs_bytes,
-        unshardable: status.unshardable.map(|last| RecentCommand {
-            name: last.command.to_uppercase(),
-            unix_s: last.at_ms.unsigned_abs() / 1000,
-        }),
+        unshardable: status.unshardable.map(|last| recent_command(last.at_ms, last.command)),
         spanning_script: status.spanning_script.map(|last| RecentScript {
             unix_s: last.at_ms.unsigned_abs() / 1000,
             is_separated: last.is_separated,
-            command: last.command.map(str::to_uppercase),
+            command: last.command.map(|(at_ms, name)| recent_command(at_ms, name)),
             prefix: Some(last.prefix().escape_ascii().to_string()),
         }),
         has_diverged: shard.diverged().is_some(),
         damage: damage(keyspace, shard),
         ..Default::default()
     }
+}
+
+fn recent_command(at_ms: i64, name: &str) -> RecentCommand {
+    RecentCommand { name: name.to_uppercase(), unix_s: at_ms.unsigned_abs() / 1000 }
 }
 
 fn with_leader(
@@ -183,7 +184,7 @@ fn with_leader(
         moving_to: names.all(moving_to),
         hot_bucket: usage.hot_bucket,
         is_overloaded: usage.is_overloaded(),
-        has_spanning_scripts: usage.has_spanning_scripts,
+        whole_until_unix_s: usage.whole_until_unix_s,
         awaited_memory_bytes: list
             .usage
             .get(&status.group)

@@ -24,8 +24,9 @@ pub struct SpanningScript {
     pub at_ms: i64,
     /// Whether it has already run across shards.
     pub is_separated: bool,
-    /// Its command for all keys, such as `scan`, if it has used one.
-    pub command: Option<&'static str>,
+    /// The last command for all keys, such as `scan`, in this script or an earlier one, and its
+    /// time. Shards would break that script, so later ones must not hide it.
+    pub command: Option<(i64, &'static str)>,
     prefix: [u8; PREFIX_LEN_MAX_BYTES],
     prefix_len: u8,
 }
@@ -90,7 +91,7 @@ impl KeySpan {
         let len = common.iter().rposition(|byte| SEPARATORS.contains(byte)).map_or(0, |at| at + 1);
         let mut prefix = [0; PREFIX_LEN_MAX_BYTES];
         prefix[..len].copy_from_slice(&common[..len]);
-        let command = self.command;
+        let command = self.command.map(|name| (at_ms, name));
         Some(SpanningScript { at_ms, is_separated, command, prefix, prefix_len: len as u8 })
     }
 }

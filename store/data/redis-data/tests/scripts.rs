@@ -444,7 +444,14 @@ fn a_script_is_noted_if_the_next_split_would_separate_its_keys() {
         assert_eq!(reply.contains("all shards"), script.contains("SCAN") && *slots == lower_half);
 
         let noted = dataset.spanning_script();
-        let noted = noted.as_ref().map(|script| (script.prefix(), script.command));
+        let noted =
+            noted.as_ref().map(|script| (script.prefix(), script.command.map(|(_, name)| name)));
         assert_eq!(noted, expect.map(|(prefix, command)| (prefix.as_bytes(), command)), "{keys:?}");
     }
+}
+
+#[test]
+fn a_command_gets_negative_zero_as_an_integer() {
+    let script = "local zero = 0 return redis.call('ECHO', -zero)";
+    assert_eq!(reply(&evaluate(&mut Dataset::new(1), &["EVAL", script, "0"])), "0");
 }

@@ -229,6 +229,7 @@ impl Controller {
             leads_list: cluster.leads,
             silent: list.voters().filter(|id| !cluster.liveness.responds(*id)).collect(),
             rooms: &cluster.rooms,
+            unix_s: cluster.unix_s(),
         };
 
         for proposal in self.policy.step(now, &surroundings, shards) {

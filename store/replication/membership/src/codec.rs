@@ -38,7 +38,7 @@ layout! {
         77 = MarkFull { ids },
     }
     struct ClusterVersion(number)
-    struct Usage { len_bytes, busy_permille, hot_bucket, has_spanning_scripts }
+    struct Usage { len_bytes, busy_permille, hot_bucket, whole_until_unix_s }
     struct CatalogChange { version, first_candidate, keyspaces, job, members, silent }
     struct CatalogEntry {
         declaration, state, shards, splits, splitting, has_leader, is_placeable, leader_region,
@@ -173,7 +173,7 @@ mod tests {
             len_bytes: 9,
             busy_permille: 70,
             hot_bucket: Some(3),
-            has_spanning_scripts: true,
+            whole_until_unix_s: 1,
         };
         check(
             &MemberCommand::Report { shards: [(GroupId(5), usage)].into() },

@@ -9,9 +9,9 @@ pub struct Usage {
     pub busy_permille: u16,
     /// The bucket with most of the requests, if the leader is too busy. No split helps it.
     pub hot_bucket: Option<u8>,
-    /// Whether scripts have recently used keys that a split would separate, or has separated. Its
-    /// keyspace then does not split by itself.
-    pub has_spanning_scripts: bool,
+    /// Until then, its keyspace does not split by itself, because scripts have used keys that a
+    /// split would separate, or has separated. Seconds since 1970; 0 without such a script.
+    pub whole_until_unix_s: u64,
 }
 
 impl Usage {

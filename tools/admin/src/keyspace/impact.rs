@@ -77,7 +77,7 @@ impl Impact {
             risks.push(
                 "Only a conversion, which copies all keys, removes the shards again.".to_owned(),
             );
-            risks.push(self.unshardable(name));
+            risks.extend(self.unshardable(name));
         }
         if now.may_split() && (!was.may_split() || now.shard_count() > was.shard_count()) {
             risks.extend(self.spanning_scripts(name));
@@ -123,23 +123,28 @@ impl Impact {
         ))
     }
 
-    fn unshardable(&self, name: &str) -> String {
+    /// `None` if only scripts have caused a warning.
+    fn unshardable(&self, name: &str) -> Option<String> {
         let reports = self.statuses.iter().filter_map(|status| status.keyspace(name));
         let commands = reports
             .flat_map(|report| &report.shards)
             .filter_map(|shard| shard.replica.as_ref()?.unshardable.as_ref());
         if let Some(last) = commands.max_by_key(|command| command.unix_s) {
             let age = time(self.health.unix_s.saturating_sub(last.unix_s).max(1) * 1000);
-            return format!(
+            return Some(format!(
                 "A client would fail: {age} ago, it used {} beyond the limits of shards.",
                 last.name
-            );
+            ));
         }
-        match self.statuses.iter().map(|status| status.uptime_ms).min() {
+        if self.spanning_scripts(name).is_some() {
+            return None;
+        }
+
+        Some(match self.statuses.iter().map(|status| status.uptime_ms).min() {
             Some(ms) => {
                 format!("In the last {}, the nodes that respond saw no such command.", time(ms))
             }
             None => "It is unknown whether clients use such commands.".to_owned(),
-        }
+        })
     }
 }

@@ -10,9 +10,11 @@ use std::time::Duration;
 
 /// Load is the mean of such a period.
 const PERIOD: Duration = Duration::from_secs(60);
-/// A shard counts as having scripts that span its halves for this long after the last one. Some
-/// applications run theirs once a night.
-pub const SPANNING_SCRIPTS_KEPT: Duration = Duration::from_secs(25 * 3600);
+/// A script that spans the halves of a shard prevents splits for this long. Some applications run
+/// theirs once a night.
+pub const SPANNING_SCRIPTS_KEPT_S: u64 = 25 * 3600;
+/// The end of that period is rounded up to this, so that it is rarely reported.
+const WHOLE_STEP_S: u64 = 3600;
 /// A smaller load counts as none, and a smaller change is not reported.
 const LOAD_MIN_PERMILLE: u16 = 3;
 /// A load is reported if it has changed by one part in this many.
@@ -106,20 +108,11 @@ pub(super) struct Led {
     last: Option<(u16, Load)>,
     /// Since when it is smaller, and less busy, than recorded.
     declines: [Option<Time>; 2],
-    /// The last [`Observation::spanning_script_ms`], and since when there has been no newer one.
-    spanning_script: (Option<i64>, Time),
 }
 
 impl Led {
     pub fn new(now: Time, buckets: Range<u16>) -> Led {
-        Led {
-            buckets,
-            since: now,
-            period: (now, Load::default()),
-            last: None,
-            declines: [None; 2],
-            spanning_script: (None, now),
-        }
+        Led { buckets, since: now, period: (now, Load::default()), last: None, declines: [None; 2] }
     }
 
     pub fn buckets(&self) -> Range<u16> {
@@ -150,19 +143,14 @@ impl Led {
             }
             usage.hot_bucket = self.overload().and_then(hot_bucket);
         }
-        usage.has_spanning_scripts = self.has_spanning_scripts(now, shard, recorded);
-        usage
-    }
 
-    /// A new leader has not seen the scripts of earlier ones, so it keeps what they have recorded.
-    fn has_spanning_scripts(&mut self, now: Time, shard: &Observation, recorded: Usage) -> bool {
-        let (newest_ms, quiet_since) = &mut self.spanning_script;
-        if shard.spanning_script_ms.is_some() && shard.spanning_script_ms != *newest_ms {
-            *newest_ms = shard.spanning_script_ms;
-            *quiet_since = now;
+        // A new leader has not seen the scripts of earlier ones, so it keeps their record.
+        if let Some(at_ms) = shard.spanning_script_ms {
+            let until_s = at_ms.unsigned_abs() / 1000 + SPANNING_SCRIPTS_KEPT_S;
+            usage.whole_until_unix_s =
+                until_s.next_multiple_of(WHOLE_STEP_S).max(recorded.whole_until_unix_s);
         }
-        (newest_ms.is_some() || recorded.has_spanning_scripts)
-            && now.since(*quiet_since) < SPANNING_SCRIPTS_KEPT
+        usage
     }
 
     fn overload(&self) -> Option<&Load> {

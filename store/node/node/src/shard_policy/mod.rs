@@ -18,7 +18,7 @@ mod tests;
 use crate::declaration::{Declarations, Keyspace};
 use crate::room::{Growth, Rooms};
 use led::Led;
-pub use led::{Load, Observation, SPANNING_SCRIPTS_KEPT};
+pub use led::{Load, Observation, SPANNING_SCRIPTS_KEPT_S};
 use quorate_membership::{ClusterMetadata, MemberCommand, Usage};
 use quorate_types::{GroupId, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +42,8 @@ pub struct Surroundings<'a> {
     pub silent: BTreeSet<NodeId>,
     /// A split needs room on the replicas of its shard.
     pub rooms: &'a Rooms,
+    /// The present time, in seconds since 1970.
+    pub unix_s: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -95,8 +97,9 @@ impl ShardPolicy {
             let halves = entry.pending_split(id).map(<[GroupId; 2]>::from);
 
             // Keys without a tag are in all shards, so the scripts of one shard speak for all.
+            let is_whole = |usage: &Usage| usage.whole_until_unix_s > cluster.unix_s;
             let mut usages = entry.groups(id).filter_map(|group| list.usage.get(&group));
-            let mut has_spanning_scripts = usages.any(|usage| usage.has_spanning_scripts);
+            let mut has_spanning_scripts = usages.any(is_whole);
 
             let mut due = Vec::new();
             for shard in shards
@@ -119,7 +122,7 @@ impl ShardPolicy {
                     news.insert(shard.group, usage);
                 }
 
-                has_spanning_scripts |= usage.has_spanning_scripts;
+                has_spanning_scripts |= is_whole(&usage);
                 let is_due = shard.len_bytes > keyspace.split_len_bytes()
                     && cluster.has_spare_nodes(keyspace);
                 let at = entry.shard_set().middle(shard.group.number());

@@ -88,7 +88,15 @@ impl World {
         let led = list.groups.keys().filter(|group| list.placement(**group).unwrap().leader == me);
         let led: Vec<_> = led.map(|group| self.observe(*group)).collect();
         let declarations = &Declarations::of_catalog(&list.catalog).unwrap();
-        let cluster = Surroundings { me, list, declarations, leads_list: me.0 == 1, silent, rooms };
+        let cluster = Surroundings {
+            me,
+            list,
+            declarations,
+            leads_list: me.0 == 1,
+            unix_s: self.now.0 / 1_000_000_000,
+            silent,
+            rooms,
+        };
         let proposals = self.policies.entry(me).or_default().step(self.now, &cluster, &led);
         for proposal in &proposals {
             match proposal {
@@ -163,15 +171,13 @@ fn load_splits_no_shard() {
 
 #[test]
 fn a_script_across_the_halves_prevents_splits_for_a_day_even_after_restarts() {
-    let mut world = World { spanning_script_ms: Some(7), ..World::new(5, (6, 0)) };
+    let mut world = World { spanning_script_ms: Some(0), ..World::new(5, (6, 0)) };
     world.run(20);
-    world.policies.clear();
-    world.spanning_script_ms = None;
-    world.run(20);
-    assert_eq!(world.shards().len(), 1);
 
-    for (spanning_script_ms, expect) in [(Some(8), 1), (Some(9), 1), (Some(9), 2)] {
-        world.now = world.now + super::SPANNING_SCRIPTS_KEPT;
+    // The next leader may or may not have run the script itself.
+    for (hours, spanning_script_ms, expect) in [(12, None, 1), (12, Some(0), 1), (1, Some(0), 2)] {
+        world.policies.clear();
+        world.now = world.now + Duration::from_secs(hours * 3600);
         world.spanning_script_ms = spanning_script_ms;
         world.run(20);
         assert_eq!(world.shards().len(), expect);
