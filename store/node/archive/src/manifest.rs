@@ -65,13 +65,22 @@ impl Manifest {
         let id = keyspace.id;
         let count = if keyspace.level.has_leader() { keyspace.first_shard_count() } else { 1 };
         let histories = self.shards.range(id..).take_while(|(group, _)| group.keyspace() == id);
-        let mut splits: Vec<_> =
-            histories.flat_map(|(_, history)| history.splits.values()).collect();
+        let splits = histories.flat_map(|(_, history)| history.splits.values());
+        let mut splits: Vec<_> = splits.map(|split| self.after_parent(id, *split)).collect();
         // The parent can list a later time than the child. That one counts.
         splits.sort_by_key(|split| split.at_ms);
         let splits = splits.into_iter();
         let first = ShardSet::even(count).iter().map(|shard| (id.shard(shard), None));
-        first.chain(splits.map(|split| (id.shard(split.child), Some(*split)))).collect()
+        first.chain(splits.map(|split| (id.shard(split.child), Some(split)))).collect()
+    }
+
+    /// A split is committed after its time. So its child can list it while the parent still lists
+    /// later moments without it. These must not need the child.
+    fn after_parent(&self, keyspace: GroupId, split: Split) -> Split {
+        let parent = self.shards.get(&keyspace.shard(split.parent));
+        let last = parent.and_then(|parent| parent.spans.last());
+        let before = last.filter(|span| span.last.index < split.index);
+        Split { at_ms: before.map_or(split.at_ms, |span| span.until_ms.max(split.at_ms)), ..split }
     }
 
     /// False for the first state of a shard, unless the history of its parent leads there.
@@ -186,5 +195,34 @@ impl Manifest {
             ),
             len_bytes: shards.into_iter().flatten().map(History::len_bytes).sum(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{GroupId, History, Keyspace, Manifest, Snapshot, Span, Split};
+    use crate::history::Position;
+    use quorate_node::declaration::Data;
+    use quorate_types::{LogIndex, Term};
+
+    #[test]
+    fn a_child_that_lists_its_split_first_takes_no_moment_away() {
+        let id = GroupId(256);
+        let term = Term(1);
+        let span = Span {
+            snapshots: vec![Snapshot { parts: 1, ..Snapshot::default() }],
+            last: Position { index: LogIndex(8), term },
+            until_ms: 900,
+            ..Span::default()
+        };
+        let declaration = serde_json::json!(Keyspace::plain("redis", Data::Redis)).to_string();
+        let parent = History { group: id, declaration, spans: vec![span], ..History::default() };
+
+        let split = Split { parent: 0, child: 128, index: LogIndex(9), term, at_ms: 700 };
+        let splits = [(128, split)].into();
+        let child = History { group: id.shard(128), splits, ..History::default() };
+
+        let manifest = Manifest { shards: [(id, parent), (child.group, child)].into() };
+        assert_eq!(manifest.keyspace(id).unwrap().last_moment(i64::MAX), Some(900));
     }
 }
