@@ -52,6 +52,9 @@ pub(crate) enum Mode {
     /// A blocking command that takes nothing. It replies with `true` when a key of this shard could
     /// serve it.
     Probe = 17,
+    /// `DEL` of a load, which replaces one key. The scores of a leaderboard are loaded separately,
+    /// so they stay. It never leaves its node.
+    OneKey = 18,
 }
 
 /// The resource that a node lacks to store more data.

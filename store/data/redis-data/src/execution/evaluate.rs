@@ -489,6 +489,10 @@ fn run_write(
         return leaderboard::without_declaring(edit, command.keys().last(), write);
     }
 
+    if command.mode == Mode::OneKey {
+        return Ok(Reply::count(edit.make(Change::Delete { key: edit.argument(1).clone() }).count));
+    }
+
     let response = write(edit);
     if may_be_leaderboard(command.spec, &response) {
         leaderboard::evaluate(edit, command.spec, write)

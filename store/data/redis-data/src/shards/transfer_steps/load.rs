@@ -1,7 +1,7 @@
 //! Adds the values of an export to a hidden keyspace, and compares them.
 
 use super::pieces;
-use crate::command::{Command, ResourceLimit};
+use crate::command::{Command, Mode, ResourceLimit};
 use crate::databases::effect::{Change, Effect, Expiry};
 use crate::databases::entry::UnixMs;
 use crate::dataset::Dataset;
@@ -218,5 +218,6 @@ fn as_command(effect: &Effect, is_absolute: bool) -> Option<Command> {
     };
     let arguments =
         [Bytes::from_static(name.as_bytes()), key_of(effect)].into_iter().chain(rest).collect();
-    Command::parse(arguments, effect.database).ok()
+    let command = Command::parse(arguments, effect.database).ok()?;
+    Some(if name == "DEL" { Command { mode: Mode::OneKey, ..command } } else { command })
 }

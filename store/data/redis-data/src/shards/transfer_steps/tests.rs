@@ -369,3 +369,18 @@ fn what_a_target_cannot_hold_is_listed_and_left_out() {
     assert_eq!(last.counts, Some(pair.destination.counts()));
     assert_eq!(pair.destination.counts().total(), 1);
 }
+
+#[test]
+fn a_leaderboard_keeps_its_scores_when_its_rules_are_loaded_again() {
+    let target = Target { has_leader: false, is_sharded: false };
+    let mut pair = Pair::new(target, &["LB.CREATE board", "LB.ADD board 5 ann"]);
+    let mut values = pair.read(Pass::Copy).unwrap().values;
+
+    for _ in 0..2 {
+        for command in super::as_commands(&values).unwrap() {
+            pair.destination.evaluate(NOW, 1, &command);
+        }
+        assert_eq!(pair.destination.counts().total(), 2);
+        values.retain(|_, key| key == b"board");
+    }
+}
