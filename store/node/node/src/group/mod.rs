@@ -809,6 +809,12 @@ impl Group {
         let raft = &self.raft;
         let has_applied_all = raft.applied() == raft.commit() && raft.commit() > LogIndex(0);
         if self.is_elsewhere() && has_applied_all && !raft.lacks_data() && !raft.is_installing() {
+            // After a forced recovery of its parent, this can be the only copy.
+            if self.splits.is_new_child() {
+                reach!("node: the only copy of a new shard was not on its members");
+                return;
+            }
+
             self.raft_step(now, raft::Input::DataDeleted, out);
             let appended = self.machine.appended();
             out.push(Effect::Redis { group: self.id, message: ToMachine::DeleteData { appended } });

@@ -70,6 +70,11 @@ impl Splits {
         end < BUCKETS && !self.complete.contains(end.into())
     }
 
+    /// Whether a split creates this shard, and no quorum is known to have its data yet.
+    pub fn is_new_child(&self) -> bool {
+        self.pending == Some(self.group)
+    }
+
     fn awaits_offer(&self, raft: &Raft) -> bool {
         self.is_child && raft.last_index() == LogIndex(0)
     }
