@@ -1,6 +1,7 @@
 """Measures what each choice of consistency costs on three nodes, in one room and over three regions. It prints the table of the manual."""
 
 import contextlib
+import itertools
 import os
 import re
 import socket
@@ -54,7 +55,7 @@ def cluster(round_trip, has_leases):
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment) as up:
         try:
             lines = (re.search(r"Redis clients \S+:(\d+)", line) for line in up.stdout)
-            ports = [int(found[1]) for found, _ in zip(filter(None, lines), range(3))]
+            ports = [int(found[1]) for found in itertools.islice(filter(None, lines), 3)]
             # Leaders move to their region meanwhile.
             time.sleep(8)
             yield leader_first(ports), [int(file.read_text()) for file in Path(name).glob("*/pid")]

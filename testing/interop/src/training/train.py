@@ -148,6 +148,8 @@ def train(nodes, is_secure):
         cluster.start_all()
         endpoints = ["--endpoints", ",".join(node.endpoint for node in cluster.nodes)]
         endpoints += ["--cacert", cluster.ca_file, "--user", "root:pw"] * is_secure
+        # Otherwise, each connection would read all certificates of this machine.
+        os.environ["SSL_CERT_FILE"] = cluster.ca_file
         security = dict(ssl=True, ssl_ca_certs=cluster.ca_file, username="root", password="pw") if is_secure else {}
 
         for load in REDIS_LOADS:
