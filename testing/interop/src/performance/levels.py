@@ -1,18 +1,20 @@
 """Measures what each choice of consistency costs on three nodes, in one room and over three regions. It prints the table of the manual."""
 
+import asyncio
 import contextlib
-import itertools
-import os
-import re
+import functools
 import socket
 import statistics
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 
+from launcher import free_port
+
 QUORATE = sys.argv[1]
-ROUND_TRIP = "80ms"
+ROUND_TRIP_S = 0.080
 SECONDS = 2
 # CPU time is measured under load. For a lone client, most of it would be that of waking threads.
 CLIENTS = 200
@@ -39,35 +41,68 @@ CHOICES = [
 ]
 
 
+async def forward(reader, writer):
+    """Passes bytes on, half a round trip later."""
+    later = functools.partial(asyncio.get_running_loop().call_later, ROUND_TRIP_S / 2)
+    with contextlib.suppress(OSError):
+        while data := await reader.read(1 << 16):
+            later(lambda data=data: writer.is_closing() or writer.write(data))
+    later(writer.close)
+
+
+def distant(port):
+    """Returns a port that leads to this one, as if from another region."""
+    async def relay(reader, writer):
+        try:
+            from_node, to_node = await asyncio.open_connection("127.0.0.1", port)
+        except OSError:
+            return writer.close()
+        await asyncio.gather(forward(reader, to_node), forward(from_node, writer))
+
+    own = free_port()
+    threading.Thread(target=asyncio.run, args=[serve(relay, own)], daemon=True).start()
+    return own
+
+
+async def serve(relay, port):
+    await (await asyncio.start_server(relay, "127.0.0.1", port)).serve_forever()
+
+
 @contextlib.contextmanager
-def cluster(round_trip, has_leases):
-    """Yields the Redis ports and the process ids of the nodes. The first node leads."""
-    name = f"{round_trip or 'room'}-{has_leases}"
-    leader = lambda settings: 'leader_region = "a"' * bool(re.search("linearizable|sequential", settings))
-    Path(f"{name}.toml").write_text("".join(
-        f'[[keyspace]]\nname = "k{number}"\ndata = "redis"\nselect = {number}\n{settings}\n{leader(settings)}\n'
+def cluster(has_regions, has_leases):
+    """Yields the Redis ports and the process ids of the nodes. The first port is that of the leader."""
+    directory = Path(f"regions-{has_regions}-leases-{has_leases}")
+    directory.mkdir()
+    (directory / "keyspaces.toml").write_text("".join(
+        f'[[keyspace]]\nname = "k{number}"\ndata = "redis"\nselect = {number}\n{settings}\n'
         for number, settings in enumerate(KEYSPACES)
     ))
 
-    regions = ["--regions", "a,b,c", "--latency", round_trip] if round_trip else []
-    environment = {**os.environ, **({"QUORATE_LEASE_READ_DRIFT_PPM": "1000"} if has_leases else {})}
-    command = [QUORATE, "up", "--processes", "--data-dir", name, "--config", f"{name}.toml", *regions]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment) as up:
-        try:
-            lines = (re.search(r"Redis clients \S+:(\d+)", line) for line in up.stdout)
-            ports = [int(found[1]) for found in itertools.islice(filter(None, lines), 3)]
-            # Leaders move to their region meanwhile.
-            time.sleep(8)
-            yield leader_first(ports), [int(file.read_text()) for file in Path(name).glob("*/pid")]
-        finally:
-            up.terminate()
+    ports = {name: (free_port(), free_port()) for name in "abc"}
+    members = ",".join(f"{name}=127.0.0.1:{distant(peer) if has_regions else peer}" for name, (peer, _) in ports.items())
+    with contextlib.ExitStack() as stack:
+        pids = []
+        for name, (peer, redis) in ports.items():
+            line = (
+                f"serve --name {name} --data-dir {name} --config keyspaces.toml --cluster {members} --election-timeout 1s"
+                f" --listen-peer 127.0.0.1:{peer} --listen-redis 127.0.0.1:{redis} --listen-client 127.0.0.1:{free_port()}"
+                + " --lease-read-drift-ppm 1000" * has_leases
+            )
+            log = stack.enter_context((directory / f"{name}.log").open("w"))
+            node = stack.enter_context(subprocess.Popen([QUORATE, *line.split()], cwd=directory, stdout=log, stderr=log))
+            stack.callback(node.kill)
+            pids.append(node.pid)
+
+        # All keyspaces elect their leaders meanwhile.
+        time.sleep(8)
+        yield leader_first([redis for _, redis in ports.values()]), pids
 
 
 def leader_first(ports):
     def leads(port):
         with connect(port, []) as connection:
-            connection.sendall(b"CLUSTER SLOTS\r\n")
-            return int(re.findall(rb":(\d+)\r\n", connection.recv(4096))[2]) == port
+            connection.sendall(b"ROLE\r\n")
+            return b"master" in connection.recv(4096)
 
     return sorted(ports, key=leads, reverse=True)
 
@@ -113,9 +148,9 @@ def cpu_us(port, pids, first_commands, request):
 
 
 rows = {name: [] for name, *_ in CHOICES}
-for round_trip in None, ROUND_TRIP:
+for has_regions in False, True:
     for has_leases in False, True:
-        with cluster(round_trip, has_leases) as (ports, pids):
+        with cluster(has_regions, has_leases) as (ports, pids):
             for name, needs_leases, *load in CHOICES:
                 if needs_leases == has_leases:
                     rows[name] += [" / ".join(latency(port, *load) for port in ports[:2]), cpu_us(ports[0], pids, *load)]

@@ -2,8 +2,8 @@
 //! measures them.
 
 use crate::cluster::empty_dir;
+use crate::launcher;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use xtask::{binary, packages, steps};
 
 /// # Errors
@@ -21,5 +21,5 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let dir = root.join("target/levels");
     empty_dir(&dir)?;
     let script = root.join("testing/interop/src/performance/levels.py");
-    steps::run(Command::new("python3").arg(script).arg(quorate).current_dir(dir))
+    steps::run(launcher::python(root, "python3").arg(script).arg(quorate).current_dir(dir))
 }
