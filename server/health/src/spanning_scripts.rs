@@ -34,6 +34,12 @@ impl<'a> SpanningScripts<'a> {
         (newest.is_some() || is_recorded).then_some(SpanningScripts { newest, command, unix_s })
     }
 
+    /// Whether a script has used a command for all keys, so that shards would break it.
+    #[must_use]
+    pub fn would_fail(&self) -> bool {
+        self.command.is_some()
+    }
+
     /// How many seconds ago such a script has run across shards, if the newest one has.
     #[must_use]
     pub fn separated_s_ago(&self) -> Option<u64> {

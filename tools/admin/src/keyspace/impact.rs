@@ -87,10 +87,14 @@ impl Impact {
 
     /// What more shards would do to the scripts of the keyspace `name`. `None`: no known harm.
     pub fn spanning_scripts(&self, name: &str) -> Option<String> {
-        let reports = self.statuses.iter().filter_map(|status| status.keyspace(name));
-        let scripts = SpanningScripts::find(reports, self.health.unix_s)?;
+        let scripts = self.scripts_of(name)?;
         let keys = scripts.keys().map(|keys| format!(" Its keys: {keys}.")).unwrap_or_default();
         Some(scripts.effect() + &keys)
+    }
+
+    fn scripts_of(&self, name: &str) -> Option<SpanningScripts<'_>> {
+        let reports = self.statuses.iter().filter_map(|status| status.keyspace(name));
+        SpanningScripts::find(reports, self.health.unix_s)
     }
 
     /// What happens if the data of the keyspace `name` is too large for the declaration `now`.
@@ -123,7 +127,7 @@ impl Impact {
         ))
     }
 
-    /// `None` if only scripts have caused a warning.
+    /// `None` if only a script has used such a command. It has its own warning.
     fn unshardable(&self, name: &str) -> Option<String> {
         let reports = self.statuses.iter().filter_map(|status| status.keyspace(name));
         let commands = reports
@@ -136,7 +140,7 @@ impl Impact {
                 last.name
             ));
         }
-        if self.spanning_scripts(name).is_some() {
+        if self.scripts_of(name).is_some_and(|scripts| scripts.would_fail()) {
             return None;
         }
 
