@@ -15,7 +15,7 @@ from launcher import free_port
 
 QUORATE = sys.argv[1]
 ROUND_TRIP_S = 0.080
-SECONDS = 2
+SECONDS = 1
 # CPU time is measured under load. For a lone client, most of it would be that of waking threads.
 CLIENTS = 200
 KEYSPACES = [

@@ -17,7 +17,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let quorate =
         quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?;
 
-    packages::need(&["python3"])?;
+    packages::need(&["python3-venv"])?;
     let dir = root.join("target/levels");
     empty_dir(&dir)?;
     let script = root.join("testing/interop/src/performance/levels.py");
