@@ -63,6 +63,14 @@ async fn until(what: &str, mut is_true: impl AsyncFnMut() -> bool) {
     tokio::time::timeout(Duration::from_secs(60), polling).await.expect(what);
 }
 
+/// Rows are written a moment after their keys, and at first only to memory. Until they are in a
+/// file, a start gets the keys from the log.
+async fn persist_rows(node: &Running) {
+    let keyspace = crate::served(node, REDIS_KEYSPACE);
+    until("the tables have the keys", async || keyspace.tables_len_bytes() > 10_000).await;
+    node.handle().defragment().await.expect("the rows are written to a file");
+}
+
 fn full_replica(node: &Running) -> Option<FullReplica> {
     let arguments = ["SET", "k", "v"].map(|text| Bytes::from_static(text.as_bytes()));
     let command = Command::parse(arguments.to_vec(), 0).expect("a command");
@@ -115,13 +123,7 @@ async fn a_node_whose_data_does_not_fit_keeps_its_files() {
         for key in 0..50 {
             set(&node, key).await;
         }
-        // Rows are written a moment later. Until then, only the log has the key.
-        let keyspace = crate::served(&node, REDIS_KEYSPACE);
-        let has_rows = async || {
-            node.handle().defragment().await.is_ok() && keyspace.tables_len_bytes() > 10_000
-        };
-        until("the tables have the keys", has_rows).await;
-        drop(keyspace);
+        persist_rows(&node).await;
         drop(node);
 
         meter.max.store(USED / 2, Ordering::Relaxed);
@@ -198,11 +200,7 @@ async fn the_others_do_not_expect_a_node_back_whose_data_does_not_fit() {
     for key in 0..50 {
         set(&node, key).await;
     }
-    let has_rows = async || {
-        node.handle().defragment().await.is_ok()
-            && crate::served(&node, REDIS_KEYSPACE).tables_len_bytes() > 10_000
-    };
-    until("the tables have the keys", has_rows).await;
+    persist_rows(&node).await;
     node.shut_down().await;
     let is_expected = || !other.handle().member_shutdowns().is_empty();
     until("the shutdown is known", async || is_expected()).await;
