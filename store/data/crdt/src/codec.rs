@@ -5,6 +5,7 @@
 //! delta     =  1 | database | stamp                                        flushed
 //!              2 | key | stamp for each type                               deleted
 //!              3 | key | type u8 | part | stamp | value | removed | count, share*   register
+//!              4 | the same as after 3                                      string that replaces its key
 //! key       =  0: same as in the last delta         database + 1 | name
 //! part      =  0: expiry                            1 | name of the element
 //! stamp     =  0: never     1 | position, in this update      2 | time | node | incarnation | sequence | position
@@ -13,9 +14,6 @@
 //! removed   =  a stamp, only if the value is absent
 //! removal   =  0: none      stamp | last stamp that it has seen | value
 //! ```
-//!
-//! A string that [replaces its key](Register::replaces_key) is a register, followed by what it
-//! deletes.
 //!
 //! Numbers are varints. A score is a float whose eight bytes are read as one number, the last byte
 //! first: the zeros at the end of whole numbers then take no space.
@@ -35,6 +33,8 @@ const LIKELY_LEN_BYTES: usize = 128;
 const FLUSHED: u8 = 1;
 const DELETED: u8 = 2;
 pub const REGISTER: u8 = 3;
+/// A register that [replaces its key](Register::replaces_key). Its name begins with [`REGISTER`].
+const REPLACING: u8 = 4;
 
 /// Encodes a list of deltas.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl Encoder {
                 }
             }
             Delta::Register { id, register } => {
-                self.out.put_u8(REGISTER);
+                self.out.put_u8(if register.replaces_key { REPLACING } else { REGISTER });
                 self.put_key(&id.key);
                 put_part(&mut self.out, id);
                 self.put_stamp(register.written);
@@ -89,11 +89,6 @@ impl Encoder {
                         self.put_stamp(removal.upto);
                         put_value(&mut self.out, &removal.amount);
                     }
-                }
-
-                if register.replaces_key {
-                    let upto = [register.deletes_upto(); Kind::ALL.len()];
-                    self.put(&Delta::Deleted { key: id.key.clone(), upto });
                 }
             }
         }
@@ -208,7 +203,7 @@ pub fn key_prefix(key: &Key, kind: Kind) -> Vec<u8> {
 
 /// Encodes what clients see of a register.
 pub fn visible(id: &RegisterId, value: &Value) -> Vec<u8> {
-    let mut out = Vec::with_capacity(LIKELY_LEN_BYTES);
+    let mut out = Vec::with_capacity(LIKELY_LEN_BYTES + value.text().len());
     put_key(&mut out, &id.key);
     put_part(&mut out, id);
     put_value(&mut out, value);
@@ -230,26 +225,9 @@ pub fn decode(body: &Bytes, update: Stamp, databases: u16) -> Result<Vec<Delta>,
         if delta.database() >= databases {
             return Err(DecodeError::Invalid { field: "database" });
         }
-        if !joins(deltas.last_mut(), &delta) {
-            deltas.push(delta);
-        }
+        deltas.push(delta);
     }
     Ok(deltas)
-}
-
-/// Whether `delta` is the tombstone that the preceding string implies. If so, the string's flag
-/// replaces it.
-fn joins(last: Option<&mut Delta>, delta: &Delta) -> bool {
-    let (Some(Delta::Register { id, register }), Delta::Deleted { key, upto }) = (last, delta)
-    else {
-        return false;
-    };
-    let is_string = id.kind == Kind::String && matches!(register.value, Value::Bytes(_));
-    let is_before =
-        |stamp: &Stamp| *stamp < register.written && *stamp == register.written.previous();
-    let is_joined = is_string && id.key == *key && upto.iter().all(is_before);
-    register.replaces_key |= is_joined;
-    is_joined
 }
 
 struct Decoder {
@@ -271,25 +249,33 @@ impl Decoder {
                     upto: [self.stamp()?, self.stamp()?, self.stamp()?, self.stamp()?],
                 }
             }
-            REGISTER => {
-                let id = self.register_id()?;
-                let written = self.stamp()?;
-                let value = self.value(&id)?;
-                let removed = if value == Value::Absent { self.stamp()? } else { Stamp::NEVER };
-                let mut register = Register { written, value, removed, ..Register::default() };
-                for _ in 0..self.input.count()? {
-                    register.shares.push(self.share(&id)?);
-                }
-                if !register
-                    .shares
-                    .is_sorted_by(|previous, next| previous.replica() < next.replica())
-                {
-                    return Err(DecodeError::Invalid { field: "shares" });
-                }
-                Delta::Register { id, register }
-            }
+            tag @ (REGISTER | REPLACING) => self.register(tag == REPLACING)?,
             _ => return Err(DecodeError::Invalid { field: "delta" }),
         })
+    }
+
+    fn register(&mut self, replaces_key: bool) -> Result<Delta, DecodeError> {
+        let id = self.register_id()?;
+        let written = self.stamp()?;
+        let value = self.value(&id)?;
+        let removed = if value == Value::Absent { self.stamp()? } else { Stamp::NEVER };
+
+        // The tombstone of the key has the stamp before that of the string.
+        let can_replace = id.is_string() && value != Value::Absent && written.position > 0;
+        if replaces_key && !can_replace {
+            return Err(DecodeError::Invalid { field: "replacing string" });
+        }
+
+        let mut shares = Vec::new();
+        for _ in 0..self.input.count()? {
+            shares.push(self.share(&id)?);
+        }
+        if !shares.is_sorted_by(|previous, next| previous.replica() < next.replica()) {
+            return Err(DecodeError::Invalid { field: "shares" });
+        }
+
+        let register = Register { written, value, removed, replaces_key, shares };
+        Ok(Delta::Register { id, register })
     }
 
     fn share(&mut self, id: &RegisterId) -> Result<ReplicaIncrements, DecodeError> {
