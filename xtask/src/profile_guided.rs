@@ -28,7 +28,7 @@ pub fn build(root: &Path, work: &Path) -> Result<PathBuf, String> {
     let merger = match find_merger(root, host, field("LLVM version")?) {
         Ok(merger) => merger,
         Err(reason) => {
-            let program = compile(root, host, None)?;
+            let program = compile(root, host, &[])?;
             eprintln!(
                 "warning: this release has no profile-guided optimization, and needs more CPU time, because \
                  {reason}. To get `{MERGER}`, run `rustup component add llvm-tools`"
@@ -39,7 +39,10 @@ pub fn build(root: &Path, work: &Path) -> Result<PathBuf, String> {
 
     println!("1 of 3: building a program that counts its branches");
     let counts = work.join("counts");
-    let counting = compile(root, host, Some(&format!("-Cprofile-generate={}", counts.display())))?;
+    let generate = format!("-Cprofile-generate={}", counts.display());
+    // The counters are placed before link-time optimization, so this build can save its time.
+    // Another cargo profile would rename all functions.
+    let counting = compile(root, host, &[&generate, "-Clto=off", "-Clinker-plugin-lto=no"])?;
 
     println!("2 of 3: running the training load");
     let mut training =
@@ -49,14 +52,13 @@ pub fn build(root: &Path, work: &Path) -> Result<PathBuf, String> {
     steps::run(Command::new(merger).args(["merge", "--output"]).arg(&profile).arg(&counts))?;
 
     println!("3 of 3: building the program with this profile");
-    compile(root, host, Some(&format!("-Cprofile-use={}", profile.display())))
+    compile(root, host, &[&format!("-Cprofile-use={}", profile.display())])
 }
 
-/// With a target, cargo passes the flag to no macro and no build script.
-fn compile(root: &Path, host: &str, flag: Option<&str>) -> Result<PathBuf, String> {
+/// With a target, cargo passes the flags to no macro and no build script.
+fn compile(root: &Path, host: &str, flags: &[&str]) -> Result<PathBuf, String> {
     let build = ["build", "--locked", "--profile=dist", "--package=quorate-cli", "--target", host];
-    let flags = flag.map(|flag| ("CARGO_ENCODED_RUSTFLAGS", flag));
-    steps::cargo(root, &build, flags.as_slice())?;
+    steps::cargo(root, &build, &[("CARGO_ENCODED_RUSTFLAGS", &flags.join("\x1f"))])?;
     Ok(binary::dir(root, Some(host)).join("dist/quorate"))
 }
 
