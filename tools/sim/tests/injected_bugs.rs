@@ -443,15 +443,16 @@ const STAGED: [Bug; 6] = [
     bugs::MEMORY_UNRECORDED,
 ];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do
-/// not authenticate. Six by `quorate-crdt`, because simulated runs are too short to read many
+/// not authenticate. Seven by `quorate-crdt`, because simulated runs are too short to read many
 /// rows. The next one by `quorate-redis-data`, nine by `quorate-node`, two by `quorate-consensus`,
 /// two by `quorate-control`, then by `quorate-leaderless`, and from `LateResponseSaved` on by the
 /// services.
-const ELSEWHERE: [Bug; 42] = [
+const ELSEWHERE: [Bug; 43] = [
     bugs::NESTED_TXN_UNCHECKED,
     bugs::OLD_PERMISSIONS_ACCEPTED,
     bugs::LATE_WRITE_UNREAD,
     bugs::RELEASED_IS_OLDER,
+    bugs::DIRECT_WRITE_IS_OLDER,
     bugs::EXPIRY_DELETES_UNSEEN,
     bugs::RELEASED_BEFORE_SAVED,
     bugs::SPILLED_TOMBSTONE_UNREAD,

@@ -11,6 +11,7 @@ quorate_types::bugs! {
     TIME_BEHIND_SEEN, "time-behind-seen", "A replica's clock ignores the timestamps that it has seen.";
     LATE_WRITE_UNREAD, "late-write-unread", "After a restart, a replica does not know what was deleted, and accepts older writes that arrive late.";
     RELEASED_IS_OLDER, "released-is-older", "A replica forgets the stamps of elements too early: it takes every write that arrives for newer than them.";
+    DIRECT_WRITE_IS_OLDER, "direct-write-is-older", "A replica takes every write that arrives for newer than the plain SETs that it has not cached.";
     RELEASED_BEFORE_SAVED, "released-before-saved", "A replica frees the merge state of an element whose row is not up to date.";
     SPILLED_TOMBSTONE_UNREAD, "spilled-tombstone-unread", "A replica merges a write without reading the tombstone that is only in its tables.";
     FLUSH_SKIPS_SPILLED, "flush-skips-spilled", "A flush leaves the expired values that are only in the tables.";

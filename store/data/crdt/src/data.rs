@@ -321,6 +321,7 @@ impl MergedData {
 
     /// Sets how much memory the merge state of unstable elements may keep after their rows are
     /// committed. Beyond that, concurrent updates must read rows. A small quota lowers this limit.
+    /// With `usize::MAX`, even the register of a plain `SET` stays until it is stable.
     pub fn set_cache_limit(&mut self, len_bytes: usize) {
         self.cache_max_bytes = len_bytes;
         let share_bytes =

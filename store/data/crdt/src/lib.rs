@@ -26,8 +26,8 @@
 //!
 //! The modules, from the bottom up: `register` is the CRDT for a single element, and `state` merges
 //! all of them. `registers` shows them in a [`Dataset`](quorate_redis_data::Dataset), where clients
-//! read, and keeps only recent ones in memory. `write` and `update_builder` turn commands into
-//! deltas.
+//! read, and keeps only recent ones in memory. A plain `SET` needs none (`direct_writes`). `write`
+//! and `update_builder` turn commands into deltas.
 //!
 //! **Invariant:** replicas that have the same updates show the same data, whatever order the
 //! updates came in.
@@ -48,6 +48,7 @@ pub mod bugs;
 mod codec;
 mod data;
 mod delta;
+mod direct_writes;
 mod register;
 mod register_map;
 mod registers;

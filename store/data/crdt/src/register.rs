@@ -86,6 +86,11 @@ impl ReplicaIncrements {
 }
 
 impl Register {
+    /// A string that deletes everything older under its key.
+    pub fn replacing(written: Stamp, value: Value) -> Register {
+        Register { written, value, replaces_key: true, ..Register::default() }
+    }
+
     /// The value that clients see.
     pub fn visible(&self) -> Value {
         let mut value = self.value.clone();

@@ -4,14 +4,15 @@
 //! it anyway. So a register is either *cached* in the [`MergedState`], or *released*: then the
 //! dataset has its value, and its row has the rest. A write that is newer than all released
 //! registers replaces or deletes them whatever their stamps are. Only other deltas read rows:
-//! increments, and writes that are concurrent with released ones (ADR 43).
+//! increments, and writes that are concurrent with released ones (ADR 43). A plain `SET` skips the
+//! cache: it is released at once ([`DirectWrites`]).
 //!
 //! Tombstones and expired values must stay until every replica has responded, which can take days.
 //! So they can be *spilled*: then only their rows have them. While any row is spilled, a delta
 //! first loads the rows of its key that it depends on. A sweep finds the others (ADR 70).
 //!
 //! **Invariant:** a register is released if and only if the dataset shows it and the state lacks
-//! it. Then its row is up to date, and no part of it is newer than `released_upto`.
+//! it. Then its row or `direct` has all of it, and `released_upto` or `direct` covers its stamps.
 //!
 //! **Invariant:** a row is spilled if and only if neither the dataset nor the state has its delta,
 //! and it is not about to be deleted. A value is spilled as a whole, with its expiry. A spilled
@@ -21,13 +22,14 @@
 
 use crate::codec::{self, Encoder};
 use crate::delta::{Deleted, Delta, DeltaId, Key, Kind, Part, RegisterId};
+use crate::direct_writes::DirectWrites;
 use crate::register::Register;
 use crate::rows::{self, STATE, row_key};
 use crate::show;
 use crate::stamp::Stamp;
 use crate::state::{Changed, MergedState, register_bytes};
 use crate::value::Value;
-use quorate_redis_data::{Change, Dataset, Effect, HashSeed, UnixMs};
+use quorate_redis_data::{Change, Dataset, Effect, Expiry, HashSeed, UnixMs};
 use quorate_table::{Batch, Direction, Read, TableError};
 use quorate_types::{Bytes, StateHash, VersionVector, bug};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -86,6 +88,8 @@ pub struct Registers {
     hash: StateHash,
     released: usize,
     released_upto: Stamp,
+    /// Invariant: it has unstaged writes only while nothing is spilled.
+    direct: DirectWrites,
     /// Registers to release, the oldest first, and the sum of their sizes.
     saved: VecDeque<Saved>,
     saved_bytes: usize,
@@ -113,6 +117,7 @@ impl Registers {
             hash: StateHash::default(),
             released: 0,
             released_upto: Stamp::NEVER,
+            direct: DirectWrites::new(hash_seed),
             saved: VecDeque::new(),
             saved_bytes: 0,
             cache_max_bytes: CACHE_MAX_BYTES,
@@ -179,7 +184,8 @@ impl Registers {
 
     /// About how much memory is needed besides the dataset. This is cheap.
     pub fn merge_state_bytes(&self) -> usize {
-        self.state.memory_bytes() + self.saved.capacity() * size_of::<Saved>()
+        let saved_bytes = self.saved.capacity() * size_of::<Saved>();
+        self.state.memory_bytes() + self.direct.memory_bytes() + saved_bytes
     }
 
     /// The value of a register whose key is not spilled. This reads no row.
@@ -249,6 +255,13 @@ impl Registers {
         tables: &dyn Read,
         mut delta: Delta,
     ) -> Result<Vec<Changed>, TableError> {
+        if let Delta::Register { id, register } = &delta
+            && let Some(replaced) = self.directly_replaced(id, register)
+        {
+            self.write_directly(id, &replaced, register);
+            return Ok(Vec::new());
+        }
+
         let mut flushed = None;
         match &mut delta {
             Delta::Flushed { database, upto } => {
@@ -275,6 +288,28 @@ impl Registers {
         Ok(changed)
     }
 
+    /// The value that a write replaces, if it is a plain `SET` that leaves nothing to merge.
+    fn directly_replaced(&self, id: &RegisterId, write: &Register) -> Option<Value> {
+        let is_plain = write.replaces_key && write.shares.is_empty();
+        let may_release = self.cache_max_bytes != usize::MAX && self.spilled.rows == 0;
+        let is_flushed = write.written <= self.state.flushed_upto(id.key.database);
+        if !is_plain || !may_release || is_flushed || self.state.may_have(&id.key) {
+            return None;
+        }
+
+        let replaced = show::plain_string(&self.dataset, &id.key)?;
+        (replaced == Value::Absent || self.is_newest(&id.key, write.written)).then_some(replaced)
+    }
+
+    fn write_directly(&mut self, id: &RegisterId, replaced: &Value, write: &Register) {
+        self.released += usize::from(*replaced == Value::Absent);
+        if *replaced != write.value {
+            self.rehash(id, replaced, &write.value);
+            self.dataset.apply(&show::effect(id, &write.value, Expiry::Never));
+        }
+        self.direct.add(id.key.clone(), write.written, write.value.clone());
+    }
+
     /// Merges a delta into the state, and shows the result.
     fn merge_cached(&mut self, delta: Delta) -> Vec<Changed> {
         let mut changed = Vec::new();
@@ -283,10 +318,16 @@ impl Registers {
         changed
     }
 
-    /// Whether a write is newer than all released registers.
-    fn is_newest(&self, stamp: Stamp) -> bool {
+    /// Whether a write is known to be newer than all released registers of its key.
+    fn is_newest(&self, key: &Key, stamp: Stamp) -> bool {
         bug!(RELEASED_IS_OLDER, return stamp != Stamp::NEVER);
-        stamp > self.released_upto
+        bug!(DIRECT_WRITE_IS_OLDER, return stamp > self.released_upto);
+        !self.may_have_released(key, stamp)
+    }
+
+    /// Whether a released register of this key can be from `stamp` or later.
+    fn may_have_released(&self, key: &Key, stamp: Stamp) -> bool {
+        stamp <= self.released_upto || !self.direct.are_before(key, stamp)
     }
 
     /// Caches the registers that the result of a write depends on.
@@ -300,11 +341,12 @@ impl Registers {
             return Ok(());
         }
         // A string can imply a tombstone, which deletes older writes and must outlive the string.
-        if !self.is_newest(write.written) || id.is_string() && !write.replaces_key {
+        if !self.is_newest(&id.key, write.written) || id.is_string() && !write.replaces_key {
             self.load(tables, &RegisterId::string(id.key.clone()))?;
             self.load(tables, id)?;
         } else if let Some(value) = self.released_value(id) {
             self.released -= 1;
+            self.direct.take(id);
             self.state.load(
                 id.clone(),
                 Register { written: Stamp::OLDEST, value, ..Register::default() },
@@ -314,13 +356,8 @@ impl Registers {
             // The dataset loses the expiry together with the last element.
             self.load(tables, &RegisterId::expiry(id.key.clone(), id.kind))?;
         }
-        // Most writes replace a string without an expiry. Its only register is cached by now.
-        let is_plain_string = || {
-            show::kind(&self.dataset, &id.key) == Some(Kind::String)
-                && show::value(&self.dataset, &RegisterId::expiry(id.key.clone(), Kind::String))
-                    .is_none()
-        };
-        if write.replaces_key && !(id.is_string() && is_plain_string()) {
+        // The only register of a plain string is cached by now.
+        if write.replaces_key && show::plain_string(&self.dataset, &id.key).is_none() {
             self.delete_released(tables, &id.key, &[write.deletes_upto(); Kind::ALL.len()])?;
         }
         Ok(())
@@ -338,9 +375,9 @@ impl Registers {
         if stamp == Stamp::NEVER || stamp <= self.state.deleted_upto(key, kind) {
             return Ok(());
         }
-        if kind == Kind::String && !upto.iter().all(|stamp| self.is_newest(*stamp)) {
+        if kind == Kind::String && !upto.iter().all(|stamp| self.is_newest(key, *stamp)) {
             self.for_each_of(tables, key, |_, _| {})
-        } else if self.is_newest(stamp) {
+        } else if self.is_newest(key, stamp) {
             self.delete_all_released(key);
             Ok(())
         } else {
@@ -360,7 +397,12 @@ impl Registers {
         if self.released == 0 || upto <= self.state.flushed_upto(database) {
             return Ok(());
         }
-        if !self.is_newest(upto) {
+        if upto <= self.released_upto.max(self.direct.newest()) {
+            // The scan below finds only what has an up-to-date row.
+            for delta in self.direct.unstaged().collect::<Vec<_>>() {
+                let key = delta.key().expect("it is a string");
+                self.load(tables, &RegisterId::string(key.clone()))?;
+            }
             // The dataset loses an expiry together with the last element, which can be cached.
             for (id, _) in self.state.visible().collect::<Vec<_>>() {
                 self.load(tables, &RegisterId::expiry(id.key, id.kind))?;
@@ -416,6 +458,7 @@ impl Registers {
     /// Deletes a released register, and its row.
     fn delete_one(&mut self, id: RegisterId, value: &Value) {
         self.released -= 1;
+        self.direct.take(&id);
         self.show(&id, value, &Value::Absent);
         self.deleted_rows.insert(row_key(&DeltaId::Register(id), &mut Vec::new()));
     }
@@ -427,7 +470,10 @@ impl Registers {
 
     /// Caches a register, if it is released.
     fn load(&mut self, tables: &dyn Read, id: &RegisterId) -> Result<(), TableError> {
-        if self.released > 0
+        if let Some(register) = self.direct.take(id) {
+            self.released -= 1;
+            self.state.load_unsaved(id.clone(), register);
+        } else if self.released > 0
             && self.state.register(id).is_none()
             && show::value(&self.dataset, id).is_some()
         {
@@ -666,6 +712,7 @@ impl Registers {
             }
         }
 
+        self.forget_direct_writes();
         self.saved = VecDeque::new();
         self.saved_bytes = 0;
         self.loaded = None;
@@ -743,14 +790,18 @@ impl Registers {
         Ok(!is_flushed && !deletes_elements)
     }
 
-    /// Makes the change of a register in the hash and in the dataset.
-    fn show(&mut self, id: &RegisterId, before: &Value, after: &Value) {
+    fn rehash(&mut self, id: &RegisterId, before: &Value, after: &Value) {
         if *before != Value::Absent {
             self.hash.remove_item(&codec::visible(id, before));
         }
         if *after != Value::Absent {
             self.hash.add_item(&codec::visible(id, after));
         }
+    }
+
+    /// Makes the change of a register in the hash and in the dataset.
+    fn show(&mut self, id: &RegisterId, before: &Value, after: &Value) {
+        self.rehash(id, before, after);
         show::apply(&mut self.dataset, id, after);
         if id.part == Part::Expiry || *before != Value::Absent {
             return;
@@ -865,12 +916,14 @@ impl Registers {
         tables: &'a dyn Read,
         version: &'a VersionVector,
     ) -> impl Iterator<Item = Result<Delta, TableError>> {
-        let cached = self.state.names().filter_map(|id| self.state.get(&id)).map(Ok);
+        let cached = self.state.names().filter_map(|id| self.state.get(&id));
+        let cached = cached.chain(self.direct.unstaged()).map(Ok);
 
-        let is_only_stored = |delta: &Delta| {
-            let is_released =
-                matches!(delta, Delta::Register { id, .. } if self.released_value(id).is_some());
-            is_released || self.is_spilled(&delta.id())
+        let is_only_stored = |delta: &Delta| match delta {
+            Delta::Register { id, .. } if self.released_value(id).is_some() => {
+                self.direct.get(id).is_none()
+            }
+            _ => self.is_spilled(&delta.id()),
         };
         let stored = tables
             .range(STATE, (Bound::Unbounded, Bound::Unbounded), Direction::Forward)
@@ -883,7 +936,7 @@ impl Registers {
     }
 
     pub fn changed_rows(&self) -> usize {
-        self.state.unsaved() + self.deleted_rows.len()
+        self.state.unsaved() + self.direct.unstaged().len() + self.deleted_rows.len()
     }
 
     pub fn stage(&mut self, batch: &mut Batch) {
@@ -908,6 +961,12 @@ impl Registers {
                 self.note_saved(id, &register);
             }
         }
+
+        // These come last, because the state may have removed an earlier register of the key.
+        self.direct.stage(self.cache_max_bytes, |delta| {
+            row.put(delta);
+            batch.put(STATE, row_key(&delta.id(), &mut key), row.finish());
+        });
     }
 
     pub fn forget(&mut self, stable: &VersionVector) {
@@ -920,6 +979,16 @@ impl Registers {
         if self.saved.len() <= self.saved.capacity() / 4 {
             self.saved.shrink_to(2 * self.saved.len());
         }
+
+        // What arrives after a stable write is later than it.
+        if self.state.is_stable(self.direct.newest()) {
+            self.forget_direct_writes();
+        }
+    }
+
+    /// One stamp takes the place of their times.
+    fn forget_direct_writes(&mut self) {
+        self.released_upto = self.released_upto.max(self.direct.forget_staged());
     }
 
     /// Releases the oldest saved registers, as long as they are stable or all of them need more
@@ -967,15 +1036,20 @@ impl Registers {
                 self.state.register(id).is_none(),
                 "the dataset shows {id:?}, which is deleted"
             );
-            let row = match rows::read(tables, id) {
+            let row = match self.direct.get(id).map_or_else(|| rows::read(tables, id), Ok) {
                 Err(TableError::Io { .. }) => continue,
                 row => row.expect("a released register has a row"),
             };
             assert!(
-                row.visible() == *value && row.newest() <= self.released_upto,
+                row.visible() == *value && self.may_have_released(&id.key, row.newest()),
                 "the row of {id:?} is {row:?}"
             );
             assert!(!row.has(self.state.deleted_upto(&id.key, id.kind)), "{id:?} is deleted");
+        }
+        for delta in self.direct.unstaged() {
+            let is_released =
+                matches!(&delta, Delta::Register { id, .. } if released.contains_key(id));
+            assert!(is_released && self.spilled.rows == 0, "{delta:?} is a direct write");
         }
         match self.check_spilled(tables, &mut hash) {
             Err(TableError::Io { .. }) => return,

@@ -28,6 +28,17 @@ pub fn value(dataset: &Dataset, id: &RegisterId) -> Option<Value> {
     }
 }
 
+/// The string under a key, which can be absent. `None` if the key has another type, or an expiry.
+pub fn plain_string(dataset: &Dataset, key: &Key) -> Option<Value> {
+    match dataset.get(key.database, &key.name) {
+        None => Some(Value::Absent),
+        Some(Held { value: value::Value::String(text), expires_at_ms: None, .. }) => {
+            Some(Value::Bytes(text.bytes()[..].into()))
+        }
+        Some(_) => None,
+    }
+}
+
 /// Gives a register of the dataset this value.
 pub fn apply(dataset: &mut Dataset, id: &RegisterId, value: &Value) {
     let is_put = id.part != Part::Expiry && *value != Value::Absent;

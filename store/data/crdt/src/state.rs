@@ -32,7 +32,7 @@ pub struct Changed {
 }
 
 /// The memory of an entry in a B-tree or a hash table, which is about two thirds full.
-const fn entry_bytes<T>() -> usize {
+pub const fn entry_bytes<T>() -> usize {
     size_of::<T>() * 3 / 2
 }
 
@@ -119,6 +119,12 @@ impl MergedState {
         }
         let before = std::mem::replace(self.registers.get_or_default(id), register);
         assert!(before == Register::default(), "it was not cached");
+    }
+
+    /// Adds a register whose row is not up to date.
+    pub fn load_unsaved(&mut self, id: RegisterId, register: Register) {
+        self.note_changed(&DeltaId::Register(id.clone()), false);
+        self.load(id, register);
     }
 
     /// Adds the tombstone of a key that has a row already.
@@ -407,6 +413,14 @@ impl MergedState {
                 DeltaId::Deleted(key) => self.deleted.contains_key(key),
                 DeltaId::Register(id) => self.registers.get(id).is_some(),
             }
+    }
+
+    /// `false` if it has neither a register nor a tombstone of this key.
+    pub fn may_have(&self, key: &Key) -> bool {
+        let mut others = self.registers.others_from(key, Kind::String);
+        self.registers.string(key).is_some()
+            || self.deleted.contains_key(key)
+            || others.next().is_some_and(|(id, _)| id.key.may_be(key))
     }
 
     /// A key with a cached expiry time before `before_ms`.

@@ -82,12 +82,7 @@ impl<'a> UpdateBuilder<'a> {
             Write::Replace { key, value } => {
                 // Skips one stamp, which belongs to the tombstone (`Register::deletes_upto`).
                 self.stamp();
-                let register = Register {
-                    written: self.stamp(),
-                    value,
-                    replaces_key: true,
-                    ..Register::default()
-                };
+                let register = Register::replacing(self.stamp(), value);
                 Delta::Register { id: RegisterId::string(key), register }
             }
             Write::Begin { key, kind, expiry } => return self.begin(registers, key, kind, expiry),

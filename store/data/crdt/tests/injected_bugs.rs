@@ -8,7 +8,7 @@ use quorate_types::Bug;
 use quorate_types::bug::missed;
 
 const SEEDS: u64 = 500;
-const BUGS: [Bug; 9] = [
+const BUGS: [Bug; 10] = [
     bugs::TIE_BY_ARRIVAL,
     bugs::CLEAR_ENDS_NEWER,
     bugs::SHARE_ADDED_TWICE,
@@ -16,6 +16,7 @@ const BUGS: [Bug; 9] = [
     bugs::TIME_BEHIND_SEEN,
     bugs::LATE_WRITE_UNREAD,
     bugs::RELEASED_IS_OLDER,
+    bugs::DIRECT_WRITE_IS_OLDER,
     bugs::RELEASED_BEFORE_SAVED,
     bugs::SPILLED_TOMBSTONE_UNREAD,
 ];

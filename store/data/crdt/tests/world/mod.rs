@@ -142,10 +142,12 @@ impl World {
             let mut data = empty();
             let cache_max_bytes = [0, 0, 1_000, usize::MAX][rng.below(4) as usize];
             data.set_cache_limit(cache_max_bytes);
+            let mut cached = empty();
+            cached.set_cache_limit(usize::MAX);
             Replica {
                 id: ReplicaId { node: NodeId(node), incarnation: 1 },
                 data,
-                cached: Some(empty()),
+                cached: Some(cached),
                 cache_max_bytes,
                 seen: VersionVector::new(),
                 log: Vec::new(),
