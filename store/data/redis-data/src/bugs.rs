@@ -27,4 +27,5 @@ quorate_types::bugs! {
     UNDO_LOCKS_NOTHING, "undo-locks-nothing", "Clients can read the keys of a small undo between its writes.";
     UNDO_IGNORES_PREPARED, "undo-ignores-prepared", "An undo compares keys that a prepared transaction is about to write.";
     UNDO_WRITE_REPEATED, "undo-write-repeated", "A shard executes a repeated write of an undo again.";
+    REPLICA_MISSES_CHANGE, "replica-misses-change", "A follower sends no command for the members that were removed from a set.";
 }

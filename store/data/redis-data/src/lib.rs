@@ -58,6 +58,7 @@ mod published;
 pub mod pubsub;
 pub mod rdb;
 mod refusal;
+mod replica_stream;
 mod request;
 mod rights;
 mod scope;
@@ -107,6 +108,7 @@ pub use limits::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 pub use number::{add_decimals, parse_score};
 pub use pieces::{PieceError, Pieces, Sort, SortPair, SortedPairs};
 pub use refusal::{Lacking, Refusal};
+pub use replica_stream::ReplicaStream;
 pub use request::{Request, Response, Watched};
 pub use rights::{Rights, Span};
 pub use scope::Unshardable;
@@ -117,7 +119,7 @@ pub use shards::shard_request::{
     ShardRequest, ShardResponse, Step, Vote,
 };
 pub use shards::transfer_steps::{ExportLost, LocalExport, as_commands};
-pub use slices::{SlicesHash, divide_rows, load_slice};
+pub use slices::{SlicesHash, divide_rows, join_slices, load_slice};
 pub use sorted_rows::SortedRows;
 pub use spec::{Group, Spec};
 pub use table::{commands, find};

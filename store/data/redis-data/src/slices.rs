@@ -1,8 +1,10 @@
 //! Reads a state that is larger than the memory, as several datasets with different keys.
 
+use crate::databases::effect::{Change, Effect, Expiry};
 use crate::databases::rows::{self, PageSink};
 use crate::databases::state::{ReplicatedState, database_row};
 use crate::dataset::Dataset;
+use crate::value::Value;
 use bytes::Bytes;
 use quorate_table::{Read, TableError};
 use quorate_types::StateHash;
@@ -32,6 +34,24 @@ pub fn load_slice(
     pages: &mut dyn Iterator<Item = Result<Bytes, TableError>>,
 ) -> Result<Dataset, TableError> {
     Ok(Dataset::of(ReplicatedState::new(rows::load_pages(tables, pages)?, databases)))
+}
+
+/// Adds the functions, scripts and transactions in `hidden` to the slice with all other keys.
+#[must_use]
+pub fn join_slices(hidden: &Dataset, mut keys: Dataset) -> Dataset {
+    for (database, entries) in (0..).zip(hidden.state().all()) {
+        for entry in entries.iter() {
+            let Value::String(text) = entry.value else { unreachable!("these are all strings") };
+            let change = Change::PutString {
+                key: Bytes::copy_from_slice(entry.name),
+                value: text.to_bytes(),
+                encoding: text.string_encoding(),
+                expiry: Expiry::Never,
+            };
+            keys.apply(&Effect { database, change });
+        }
+    }
+    keys
 }
 
 /// The state hash of several slices together. It does not depend on how the keys are divided.

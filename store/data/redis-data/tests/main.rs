@@ -12,6 +12,7 @@ mod prefetch;
 mod pubsub;
 mod rdb;
 mod redis;
+mod replica_stream;
 mod replicas;
 mod row_layout;
 mod rows;

@@ -177,7 +177,12 @@ impl Dataset {
         committed.flat_map(|id| self.effects_of_prepared(id)).collect()
     }
 
-    pub(super) fn effects_of_prepared(&self, id: TransactionId) -> Vec<Effect> {
+    /// The effects that a prepared transaction has when it commits.
+    ///
+    /// # Panics
+    /// If it is not prepared here.
+    #[must_use]
+    pub fn effects_of_prepared(&self, id: TransactionId) -> Vec<Effect> {
         let mut prepare = self.prepared_record(id).expect("the index follows the records");
         let _: Locks = prepare.read().expect(VALID);
         decode_effects(&mut prepare).expect(VALID)
@@ -207,6 +212,14 @@ impl Dataset {
         let mut prepare = (effect.database == self.transaction_database() && is_prepared())
             .then(|| Reader::new(value.clone()))?;
         prepare.read::<Locks>().and_then(|_| decode_effects(&mut prepare)).ok()
+    }
+
+    /// The prepared transaction that `effect` removes. If it commits, its effects follow.
+    #[must_use]
+    pub fn finished_by(&self, effect: &Effect) -> Option<TransactionId> {
+        let Change::Delete { key } = &effect.change else { return None };
+        let record = (effect.database == self.transaction_database()).then(|| key.clone())?;
+        if let Ok(Record::Prepared(id)) = Reader::new(record).read() { Some(id) } else { None }
     }
 
     /// Whether a prepared transaction or a merge locks any key.
