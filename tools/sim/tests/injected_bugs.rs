@@ -375,6 +375,7 @@ const HUNTS: &[Hunt] = &[
     with_backup(bugs::BACKUP_NAME_REUSED, 200),
     with_backup(bugs::BACKUP_EXPIRED_EARLY, 200),
     with_backup(bugs::BACKUP_TIME_OF_UPLOAD, 200),
+    with_backup(bugs::FOLLOWER_WAITS_FOR_FINISH, 200),
     with_backup(bugs::LEADER_TRUSTS_OWN_CLOCK, 200),
     Hunt { backup: true, ..in_jobs(bugs::REPLACED_SHARDS_IGNORED, 100, &[Workload::Register]) },
     Hunt {
@@ -444,10 +445,10 @@ const STAGED: [Bug; 6] = [
 ];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do
 /// not authenticate. Seven by `quorate-crdt`, because simulated runs are too short to read many
-/// rows. The next one by `quorate-redis-data`, nine by `quorate-node`, two by `quorate-consensus`,
+/// rows. The next two by `quorate-redis-data`, nine by `quorate-node`, two by `quorate-consensus`,
 /// two by `quorate-control`, then by `quorate-leaderless`, and from `LateResponseSaved` on by the
 /// services.
-const ELSEWHERE: [Bug; 43] = [
+const ELSEWHERE: [Bug; 44] = [
     bugs::NESTED_TXN_UNCHECKED,
     bugs::OLD_PERMISSIONS_ACCEPTED,
     bugs::LATE_WRITE_UNREAD,
@@ -458,6 +459,7 @@ const ELSEWHERE: [Bug; 43] = [
     bugs::SPILLED_TOMBSTONE_UNREAD,
     bugs::FLUSH_SKIPS_SPILLED,
     bugs::LOCKED_KEY_EXPIRES,
+    bugs::REPLICA_MISSES_CHANGE,
     bugs::UNDO_LOCKS_NOTHING,
     bugs::UNDO_WRITE_REPEATED,
     bugs::WATCH_OUTLIVES_LEADER,

@@ -9,4 +9,5 @@ quorate_types::bugs! {
     HALF_A_JOB_RESTORED, "half-a-job-restored", "A restore shows a moment at which an undo has written a part of its keys.";
     REPLACED_SHARDS_IGNORED, "replaced-shards-ignored", "A restore finds no data until the new shards of a converted keyspace have a snapshot.";
     BACKUP_TIME_OF_UPLOAD, "backup-time-of-upload", "A continuous backup gives changes the time of their upload.";
+    FOLLOWER_WAITS_FOR_FINISH, "follower-waits-for-finish", "A follower sends the part of a decided transaction in another shard only when that shard has finished it.";
 }

@@ -27,11 +27,13 @@ struct End<'a> {
 /// The last included entry of each shard that exists then, by its number.
 pub(crate) type Cut = BTreeMap<usize, LogIndex>;
 
-/// `shards` are those with a history, and `origins` all that a split has created.
+/// `shards` are those with a history, and `origins` all that a split has created. For some shards,
+/// `first_segments` says that no segment before this one completes the moment.
 pub(crate) fn find(
     shards: &BTreeMap<usize, Objects<'_>>,
     origins: &BTreeMap<usize, Split>,
     at_ms: i64,
+    first_segments: &BTreeMap<usize, u64>,
 ) -> Result<Cut, ReadError> {
     let is_later = |split: &Split| at_ms <= split.at_ms;
     if !origins.values().all(|split| is_later(split) || shards.contains_key(&split.child)) {
@@ -41,7 +43,8 @@ pub(crate) fn find(
     let mut ends = BTreeMap::new();
     for (shard, objects) in shards {
         if objects.history.span_at(at_ms).is_some() || !origins.get(shard).is_some_and(is_later) {
-            ends.insert(*shard, End::at(*objects, at_ms)?);
+            let first = first_segments.get(shard).copied();
+            ends.insert(*shard, End::at(*objects, at_ms, first)?);
         }
     }
 
@@ -82,7 +85,7 @@ pub(crate) fn find(
 }
 
 impl<'a> End<'a> {
-    fn at(objects: Objects<'a>, at_ms: i64) -> Result<End<'a>, ReadError> {
+    fn at(objects: Objects<'a>, at_ms: i64, first: Option<u64>) -> Result<End<'a>, ReadError> {
         let span = objects.history.span_at(at_ms).ok_or(ReadError::NotCovered)?;
         let base = span
             .snapshots
@@ -96,10 +99,12 @@ impl<'a> End<'a> {
             entries: vec![(base.index, base.causes.clone())],
         };
         // Searches the first segment that completes the moment, or else the last one.
-        let mut low = base.number;
         let mut high = span.end.saturating_sub(1);
+        let start = base.number.max(first.unwrap_or(0).min(high));
+        let mut low = start;
         while low < high {
-            let middle = low.midpoint(high);
+            // A follower is usually close to its moment, so its search widens from the start.
+            let middle = low.midpoint(high).min(first.map_or(high, |_| 2 * low - start));
             match objects.segment(middle) {
                 Ok(segment) if segment.until_ms < at_ms || segment.last() < base.index => {
                     low = middle + 1;

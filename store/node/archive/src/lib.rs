@@ -4,7 +4,8 @@
 //!
 //! **Idea:** the leader of each shard stores a snapshot from time to time, and the committed log
 //! every few seconds. Each node also stores a [`Manifest`], which lists these objects. A restore
-//! loads a snapshot, and applies the log up to the moment (ADR 45).
+//! loads a snapshot, and applies the log up to the moment (ADR 45). A [`Follower`] continues
+//! with each new moment.
 //!
 //! **Invariant:** a restore to a moment in a [`Window`] has every write that was acknowledged
 //! before it, as far as most clocks are right. It never has half of a transaction, whatever the
@@ -26,6 +27,8 @@ mod branch;
 pub mod bugs;
 mod cut;
 pub mod driver;
+mod followed_shard;
+mod follower;
 mod history;
 mod interface;
 mod key_log;
@@ -45,6 +48,7 @@ mod writer;
 
 pub use archiver::Archiver;
 pub use branch::{Branch, Header, Listing};
+pub use follower::{FollowError, Follower, Pause, Progress};
 pub use history::{History, Position, Window, keyspace_of_object};
 pub use interface::{
     Confirmed, Effect, Input, Job, JobId, LogRead, Outcome, Policy, Round, ShardState,

@@ -1,7 +1,8 @@
 //! Restores, searches and verifies one keyspace of a backup. Nothing here changes the backup or a
 //! cluster.
 
-use crate::cut;
+use crate::cut::{self, Cut};
+use crate::followed_shard::{Cursor, FollowedShard};
 use crate::history::{History, Snapshot, Span};
 use crate::key_log::{self, KeyChange, RedisLog};
 use crate::manifest::Manifest;
@@ -96,14 +97,10 @@ impl<'a> Reader<'a> {
         at_ms: i64,
     ) -> Result<impl Iterator<Item = Result<(usize, LogIndex, Replay<'a>), ReadError>>, ReadError>
     {
-        let cut = cut::find(&self.shards, &self.origins, at_ms)?;
+        let cut = self.cut_at(at_ms, &BTreeMap::new())?;
         Ok(cut.into_iter().rev().map(move |(shard, upto)| {
             let fits = |snapshot: &Snapshot| snapshot.index <= upto;
-            let own = self
-                .shards
-                .get(&shard)
-                .and_then(|objects| Some((*objects, objects.history.span_at(at_ms)?)));
-            let replay = match own.filter(|(_, span)| span.snapshots.iter().any(fits)) {
+            let replay = match self.span_with_base(shard, at_ms, upto) {
                 Some((objects, span)) => self.load(objects, span, fits)?.until(span, upto)?,
                 None => self.first_state(shard)?,
             };
@@ -111,9 +108,64 @@ impl<'a> Reader<'a> {
         }))
     }
 
+    /// Loads the shards of a moment. Their source must not divide them into slices.
+    pub(crate) fn followed_shards(
+        &self,
+        at_ms: i64,
+    ) -> Result<BTreeMap<usize, FollowedShard>, ReadError> {
+        let mut shards = BTreeMap::new();
+        for replay in self.replays_at(at_ms)? {
+            let (number, upto, Replay { data, last, segment, .. }) = replay?;
+            let cursor = match self.span_with_base(number, at_ms, upto) {
+                Some((_, span)) => Cursor::new(span, upto, segment),
+                None => Cursor::after_split(upto),
+            };
+
+            let Restored::Redis(shard) = data else { unreachable!("it has Redis data") };
+            let ahead_ms = shard.ahead_ms;
+            let dataset = shard.into_dataset()?;
+            shards.insert(number, FollowedShard::new(number, dataset, cursor, last, ahead_ms));
+        }
+        Ok(shards)
+    }
+
+    /// As [`cut::find`].
+    pub(crate) fn cut_at(
+        &self,
+        at_ms: i64,
+        first_segments: &BTreeMap<usize, u64>,
+    ) -> Result<Cut, ReadError> {
+        cut::find(&self.shards, &self.origins, at_ms, first_segments)
+    }
+
+    /// Whether the manifest lists this shard, or the split that creates it.
+    pub(crate) fn has_shard(&self, shard: usize) -> bool {
+        self.shards.contains_key(&shard) || self.origins.contains_key(&shard)
+    }
+
+    pub(crate) fn origin(&self, shard: usize) -> Result<Split, ReadError> {
+        self.origins.get(&shard).copied().ok_or(ReadError::NotCovered)
+    }
+
+    pub(crate) fn span_at(&self, shard: usize, at_ms: i64) -> Option<(Objects<'a>, &'a Span)> {
+        let objects = *self.shards.get(&shard)?;
+        Some((objects, objects.history.span_at(at_ms)?))
+    }
+
+    /// The same, if it has a snapshot from which the log leads to `upto`.
+    fn span_with_base(
+        &self,
+        shard: usize,
+        at_ms: i64,
+        upto: LogIndex,
+    ) -> Option<(Objects<'a>, &'a Span)> {
+        let has_base = |span: &Span| span.snapshots.iter().any(|snapshot| snapshot.index <= upto);
+        self.span_at(shard, at_ms).filter(|(_, span)| has_base(span))
+    }
+
     /// The state with which a split has created a shard.
     fn first_state(&self, shard: usize) -> Result<Replay<'a>, ReadError> {
-        let split = *self.origins.get(&shard).ok_or(ReadError::NotCovered)?;
+        let split = self.origin(shard)?;
         let parent = *self.shards.get(&split.parent).ok_or(ReadError::TooEarly)?;
         let span = parent.history.span_with(split.index).ok_or(ReadError::TooEarly)?;
         self.load(parent, span, |snapshot| snapshot.index < split.index)?.split(span, split)
@@ -292,7 +344,7 @@ impl<'a> Reader<'a> {
 
 /// Fails if one shard has ended an undo at this moment, and another one has not begun to write it,
 /// because its clock was ahead.
-fn check_merged(records: &[MergeRecord], at_ms: i64) -> Result<(), ReadError> {
+pub(crate) fn check_merged(records: &[MergeRecord], at_ms: i64) -> Result<(), ReadError> {
     /// Clocks differ by less. Later, a shard can lack its record only after a forced recovery.
     const SKEW_MAX_MS: i64 = 10_000;
 

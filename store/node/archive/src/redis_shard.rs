@@ -14,7 +14,8 @@ use quorate_node::declaration::DATABASES_MAX;
 use quorate_node::wall_clock_ahead_ms;
 use quorate_redis_data::transfer::MergeRecord;
 use quorate_redis_data::{
-    Change, Dataset, Effect, SlicesHash, TransactionId, divide_rows, key_digest, load_slice,
+    Change, Dataset, Effect, SlicesHash, TransactionId, divide_rows, join_slices, key_digest,
+    load_slice,
 };
 use quorate_table::{Snapshot, TableError, Tables};
 use quorate_types::codec::{Codec, decode_whole};
@@ -246,6 +247,20 @@ impl RedisShard {
             }
         }
         unreachable!("the last checkpoint expects no hash")
+    }
+
+    /// All of a shard that has one slice.
+    pub(crate) fn into_dataset(self) -> Result<Dataset, ReadError> {
+        let mut parts = Vec::new();
+        let hash = self.read(&mut |part| {
+            parts.push(part);
+            Ok(())
+        })?;
+
+        let [hidden, keys] = parts.try_into().expect("its source allows one slice of any size");
+        let dataset = join_slices(&hidden, keys);
+        assert_eq!(dataset.state_hash(), hash, "joining the parts changes no key");
+        Ok(dataset)
     }
 
     fn add_checkpoint(

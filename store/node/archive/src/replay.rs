@@ -69,7 +69,9 @@ pub(crate) struct Replay<'a> {
     /// Whether the last applied entry is a split.
     has_split: bool,
     applied: LogIndex,
-    last: EntrySequence,
+    pub last: EntrySequence,
+    /// The first segment that can have entries which are not applied.
+    pub segment: u64,
     /// The times of the revisions that are not committed yet.
     times_ms: BTreeMap<Revision, i64>,
     /// The job that has written a part of its keys, and the last moment that may have none of them.
@@ -111,6 +113,7 @@ impl<'a> Replay<'a> {
             has_split: false,
             applied: snapshot.index,
             last,
+            segment: snapshot.number,
             times_ms: BTreeMap::new(),
         })
     }
@@ -154,7 +157,7 @@ impl<'a> Replay<'a> {
 
     /// Continues the result of [`Replay::split`] with the history of the child.
     pub fn continued(self, objects: Objects<'a>, snapshot: &'a Snapshot) -> Replay<'a> {
-        Replay { objects, snapshot, ..self }
+        Replay { objects, snapshot, segment: snapshot.number, ..self }
     }
 
     fn advance(
@@ -193,6 +196,7 @@ impl<'a> Replay<'a> {
                     }
                 }
             }
+            self.segment = number + u64::from(segment.last() <= self.applied);
             let wrong = objects.segment_error(number, ObjectError::WrongHash);
             self.compare(segment.last(), segment.hash, wrong)?;
         }

@@ -38,6 +38,7 @@ quorate_types::coverage_points! {
     REJOINED, "healing: a node got a new member id";
     OLDER_DISK_REFUSED, "healing: a peer refused a disk that was rolled back";
     CLONE_REFUSED, "healing: a peer refused a clone";
+    REPLICA_COMPARED, "backup: the replica of a follower was compared with a restore";
     MOMENT_RESTORED, "backup: a moment was restored and compared with the logs";
     RESTORED_WITH_WRONG_CLOCK, "backup: the times of a moment were checked although one clock was wrong";
     LOST_IN_CONVERSION, "restore: the cluster was lost during a conversion";

@@ -4,6 +4,7 @@
 pub(crate) mod archiving;
 pub(crate) mod catalog;
 pub(crate) mod control;
+pub(crate) mod followers;
 pub(crate) mod lost_cluster;
 pub(crate) mod membership;
 pub(crate) mod operator;

@@ -8,6 +8,7 @@ use crate::world::devices::wall_clocks::{CORRECTED_ERROR_MS, true_unix_ms};
 use crate::world::environment::Environment;
 use crate::world::environment::event::Event;
 use crate::world::environment::timing_seed::Topic;
+use crate::world::operations::followers::FollowedKeyspace;
 use quorate_archive::{
     ArchivedKeyspace, Archiver, Confirmed, Manifest, MemoryLimits, ObjectError, Policy, ReadError,
     Reader, Restored, Source, Window,
@@ -45,6 +46,8 @@ pub struct Backups {
     windows: BTreeMap<GroupId, Vec<Window>>,
     /// When each leadership was first and last confirmed since the healing.
     confirmed: BTreeMap<(GroupId, Term), (Time, Time)>,
+    /// By the name of the keyspace.
+    followers: BTreeMap<String, FollowedKeyspace>,
 }
 
 /// In half of the runs, moments expire.
@@ -147,9 +150,39 @@ impl Backups {
                 })
             })
         });
-        if let Err(description) = checked {
+        if let Err(description) = checked.and_then(|()| self.follow(&manifest, env)) {
             env.report_violation(Invariant::Backup, description);
         }
+    }
+
+    /// Lets each follower stop just after some entries, and then at the newest moment.
+    fn follow(&mut self, manifest: &Manifest, env: &Environment) -> Result<(), String> {
+        let mut rng = env.timeline.timing_seed().of(Topic::Backup, 2, env.now().0);
+        let mut times_ms = BTreeMap::<String, Vec<i64>>::new();
+        for ArchivedKeyspace { declaration, .. } in manifest.keyspaces() {
+            if declaration.data == Data::Redis {
+                let logs = env.applied.iter().filter(|(id, _)| id.keyspace() == declaration.id);
+                let stamps = logs.flat_map(|(_, log)| log).filter_map(|(_, entry)| stamp_ms(entry));
+                times_ms.entry(declaration.name).or_default().extend(stamps);
+            }
+        }
+
+        for (name, mut times_ms) in times_ms {
+            let known = self.followers.remove(&name);
+            let mut followed = known.unwrap_or_else(|| FollowedKeyspace::new(&name));
+            times_ms
+                .retain(|at_ms| followed.at_ms().is_some_and(|reached_ms| reached_ms <= *at_ms));
+
+            let draw = |_| times_ms[rng.below(times_ms.len() as u64) as usize] + 1;
+            let mut moments: BTreeSet<i64> = (0..MOMENTS.min(times_ms.len())).map(draw).collect();
+            moments.insert(i64::MAX);
+            for until_ms in moments {
+                let followed = followed.follow(&*self, manifest, until_ms);
+                followed.map_err(|text| format!("The follower of keyspace {name} {text}."))?;
+            }
+            self.followers.insert(name, followed);
+        }
+        Ok(())
     }
 
     fn check_progress(&self, manifest: &Manifest, env: &Environment) -> Result<(), String> {
