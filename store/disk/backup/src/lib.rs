@@ -16,6 +16,7 @@
 mod auth;
 mod backup;
 pub mod bolt;
+mod differences;
 mod dump_reader;
 mod export;
 mod file;
@@ -33,6 +34,7 @@ mod value_file;
 
 pub use auth::{keyspace_permission, permission, role_message};
 pub use backup::{Backup, BackupError, Origin};
+pub use differences::{Difference, Differences};
 pub use dump_reader::{DumpReader, InvalidData};
 pub use export::{Export, ExportError};
 pub use file::SUM_LEN_BYTES;
