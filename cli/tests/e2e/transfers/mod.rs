@@ -3,6 +3,7 @@
 pub(crate) mod backups;
 pub(crate) mod buckets;
 pub(crate) mod differences;
+pub(crate) mod followers;
 pub(crate) mod imports;
 pub(crate) mod jobs;
 pub(crate) mod large_restores;

@@ -7,15 +7,16 @@ use bytes::Bytes;
 use quorate_resp::Reply;
 
 /// The commands in alphabetical order, by reason.
-const COMMANDS: [(&str, &[&str]); 4] = [
+const COMMANDS: [(&str, &[&str]); 5] = [
     (
         "acknowledged writes are in the cluster's log; use `quorate snapshot` for backups",
         &["bgrewriteaof", "bgsave", "migrate", "save"],
     ),
     (
         "use the `quorate` command to manage nodes",
-        &["debug", "failover", "psync", "replicaof", "shutdown", "slaveof"],
+        &["debug", "failover", "replicaof", "shutdown", "slaveof"],
     ),
+    ("replicas connect to the port of `quorate backup follow`", &["psync"]),
     ("databases can have different guarantees", &["swapdb"]),
     ("only Redis itself uses it", &["lolwut", "pfdebug", "pfselftest", "restore-asking"]),
 ];

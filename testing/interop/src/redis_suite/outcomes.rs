@@ -8,7 +8,7 @@ pub const ABSENT: [&str; 6] =
 
 /// Texts of failures, and why they are expected. The texts for unknown commands are without the
 /// name of the command.
-const EXPLAINED: [(&str, &str); 15] = [
+const EXPLAINED: [(&str, &str); 16] = [
     ("publish/subscribe is not supported", "not built"),
     ("see the node's log and traces", "watching all commands is not built"),
     ("scripts are not supported", "not built; the library's locks are scripts"),
@@ -19,6 +19,7 @@ const EXPLAINED: [(&str, &str); 15] = [
     ("sorting is not supported; sort in the client", "not built"),
     ("acknowledged writes are in the cluster's log", "saving is no command"),
     ("use the `quorate` command to manage nodes", "the node is no command's"),
+    ("replicas connect to the port of", "replicas follow the backup"),
     ("unknown subcommand", "users are the store's; a few subcommands have no meaning here"),
     ("CONFIG SET failed", "settings that cannot change while a node runs"),
     ("Unknown option or number of arguments for CONFIG SET", "passwords are the store's"),

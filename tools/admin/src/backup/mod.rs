@@ -3,11 +3,15 @@
 mod archive;
 mod connected;
 mod enable;
+mod follow;
 mod keys;
+mod leave;
 mod log;
 mod moment;
 mod options;
 mod patience;
+mod promote;
+mod remote;
 mod restore;
 mod restore_cluster;
 mod selection;
@@ -19,7 +23,7 @@ use options::Context;
 use quorate_command::connection::Connected;
 use quorate_command::failure::Failure;
 
-/// Back up the cluster continuously, and restore any moment
+/// Back up the cluster continuously, restore any moment, and feed replicas
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
@@ -28,6 +32,7 @@ use quorate_command::failure::Failure;
   quorate backup log redis cart:17
   quorate backup restore redis --at '2026-12-26 14:03:10' --in-place
   quorate backup verify
+  quorate backup follow redis
 
 With access control, these commands need the role root. The owner of a keyspace can use status, log and restore for it. With --from, they read a backup without a cluster.")]
 pub struct Args {
@@ -44,6 +49,9 @@ enum Command {
     Restore(Connected<restore::Args>),
     RestoreCluster(restore_cluster::Args),
     Verify(Connected<verify::Args>),
+    Follow(Connected<follow::Args>),
+    Leave(Connected<leave::Args>),
+    Promote(promote::Args),
 }
 
 impl Args {
@@ -58,6 +66,13 @@ impl Args {
             }
             Command::Log(call) => call.args.run(&Context::new(&call.connection, call.json)?),
             Command::Restore(call) => call.args.run(&Context::new(&call.connection, call.json)?),
+            Command::Follow(call) => {
+                call.args.run(&Context::impatient(&call.connection, call.json)?)
+            }
+            Command::Leave(call) => {
+                call.args.run(&Context::new(&call.connection, call.json)?, &call.connection)
+            }
+            Command::Promote(args) => args.run(),
             Command::RestoreCluster(args) => args.run(),
             Command::Verify(call) => call.args.run(&Context::new(&call.connection, call.json)?),
         }

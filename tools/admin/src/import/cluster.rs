@@ -12,7 +12,7 @@ pub(super) const SLOTS_MOVE: &str = "slots of the cluster move to other nodes, w
 
 /// Hash slots, in order.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct Slots(Vec<RangeInclusive<u16>>);
+pub(crate) struct Slots(Vec<RangeInclusive<u16>>);
 
 impl Slots {
     pub(super) fn has_key(&self, key: &[u8]) -> bool {

@@ -10,7 +10,9 @@
 use super::Args;
 use super::changes::Changes;
 use super::primary::{Fetched, Primary, check_complete, read_dumps};
+use super::standby::{Order, Standby};
 use super::translate::{Translator, other_database};
+use crate::job::interrupted;
 use crate::load::dumps::Dump;
 use crate::load::feeder::{Feeder, fatal};
 use crate::load::jobs::{self, Source};
@@ -39,13 +41,15 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The source decides when a key expires, so none is left out.
 const NO_CUTOFF: UnixMs = UnixMs(i64::MIN);
 
-/// Copies the data of the primaries, and follows them until a signal.
+/// Copies the data of the primaries, and follows them until a signal. A standby follows them until
+/// its promotion.
 pub(super) async fn import(
     args: &Args,
     primaries: &[Primary<'_>],
     port: &RedisPort<'_>,
     cluster: &Cluster,
     source: &str,
+    standby: Option<&Standby<'_>>,
 ) -> Result<Report, Failure> {
     let progress = progress_line("received {human_pos} bytes");
 
@@ -78,18 +82,28 @@ pub(super) async fn import(
         std::future::pending().await
     };
 
+    let is_ending = Cell::new(false);
+    let obeying = async {
+        if let Some(standby) = standby {
+            standby.wait_for_order().await;
+            eprintln!("promoting the standby: applying the last changes");
+            is_ending.set(true);
+        }
+        std::future::pending().await
+    };
+
     let importing = async {
         let files = try_join_all(files)
             .await
             .map_err(|error| lost.take().unwrap_or_else(|| failed(error)))?;
         progress.finish_and_clear();
-        let is_ending = Cell::new(false);
         let import = Import {
             args,
             primaries,
             port,
             cluster,
             source,
+            standby,
             lost: &lost,
             is_ending: &is_ending,
             memory: Memory::measure(),
@@ -97,10 +111,15 @@ pub(super) async fn import(
         import.run(files.into_iter().collect::<Result<_, _>>()?).await
     };
 
-    tokio::select! {
+    let report = tokio::select! {
         never = receiving => never,
+        never = obeying => never,
         report = importing => report,
+    }?;
+    if let Some(standby) = standby {
+        standby.report_promoted().await;
     }
+    Ok(report)
 }
 
 struct Import<'a> {
@@ -109,6 +128,7 @@ struct Import<'a> {
     port: &'a RedisPort<'a>,
     cluster: &'a Cluster,
     source: &'a str,
+    standby: Option<&'a Standby<'a>>,
     /// Why no more changes arrive.
     lost: &'a Cell<Option<Failure>>,
     is_ending: &'a Cell<bool>,
@@ -116,6 +136,18 @@ struct Import<'a> {
 }
 
 impl Import<'_> {
+    /// Returns when the import must stop at once.
+    async fn stopped(&self) -> Result<(), Failure> {
+        match self.standby {
+            Some(_) => interrupted().await,
+            None => self.args.stopped(self.is_ending).await,
+        }
+    }
+
+    fn skips_comparison(&self) -> bool {
+        self.args.no_compare || self.standby.map(Standby::order) == Some(Order::PromoteWithoutDump)
+    }
+
     async fn read(&self, files: Vec<Fetched>) -> Result<Dump, Failure> {
         check_complete(self.primaries).await?;
         let reader =
@@ -126,7 +158,7 @@ impl Import<'_> {
     /// Checks that a mirror with data of this size fits.
     fn check_memory(&self, data_bytes: u64) -> Result<(), Failure> {
         // Without a second dump, the import ends with a copy of the mirror.
-        let copies = if self.args.no_compare { 2 } else { 1 };
+        let copies = if self.skips_comparison() { 2 } else { 1 };
         self.memory.check(copies * data_bytes, "--follow", "stop the writers and leave it out")
     }
 
@@ -157,13 +189,12 @@ impl Import<'_> {
 
         let mirror = on_thread(move || Mirror::of(&first.file).map_err(failed)).await?;
         let mut follower = Follower { import: self, mirror, streams, applied: 0, last: None };
-        let mut done =
-            jobs::run(&cluster.api, plans, &mut follower, args.stopped(self.is_ending)).await?;
+        let mut done = jobs::run(&cluster.api, plans, &mut follower, self.stopped()).await?;
         // If no job has run the follower to its end, it runs here without one.
         if follower.last.is_none() {
             tokio::select! {
                 biased;
-                stopped = args.stopped(self.is_ending) => stopped.and(Err(Failure::new("interrupted: nothing was imported")))?,
+                stopped = self.stopped() => stopped.and(Err(Failure::new("interrupted: nothing was imported")))?,
                 sent = follower.send(&[]) => sent.map_err(|(Stop::Again(why) | Stop::Fail(why))| Failure::new(why))?,
             };
         }
@@ -175,12 +206,10 @@ impl Import<'_> {
             .filter(|(keyspace, _)| !followed.contains(keyspace));
         let plans = others.map(|(_, plan)| plan).collect();
         let mut files = Files { values: &file, checks: &file };
-        done.extend(
-            jobs::run(&cluster.api, plans, &mut files, args.stopped(self.is_ending)).await?,
-        );
+        done.extend(jobs::run(&cluster.api, plans, &mut files, self.stopped()).await?);
 
         report.changes = Some(report::Changes::of(&done));
-        if args.no_compare {
+        if self.skips_comparison() {
             report.left_behind.extend(unsupported);
         }
         for (primary, stream) in self.primaries.iter().zip(&mut follower.streams) {
@@ -247,7 +276,7 @@ struct Follower<'a> {
 
 impl Source for Follower<'_> {
     async fn send(&mut self, feeders: &[&Feeder<'_>]) -> Result<Counts, Stop> {
-        let Import { args, primaries, is_ending, .. } = self.import;
+        let Import { args, primaries, standby, is_ending, .. } = self.import;
         feeders.iter().for_each(|feeder| feeder.expect(self.mirror.dataset.counts().total()));
         let mut export = LocalExport::begin(&mut self.mirror.dataset);
         self.send_pass(&mut export, Pass::Copy, feeders).await?;
@@ -258,8 +287,9 @@ impl Source for Follower<'_> {
             if is_idle && !std::mem::replace(&mut has_caught_up, true) {
                 feeders.iter().for_each(|feeder| feeder.line.finish_and_clear());
                 let addresses: Vec<_> = primaries.iter().map(Primary::address).collect();
+                let end = standby.map_or("Ctrl-C", |_| "`quorate backup promote`");
                 args.say(&format!(
-                    "caught up with {}; following changes until Ctrl-C",
+                    "caught up with {}; following changes until {end}",
                     addresses.join(", ")
                 ));
             }
@@ -271,7 +301,7 @@ impl Source for Follower<'_> {
         }
         self.send_pass(&mut export, Pass::Follow, feeders).await?;
         let (file, _) = self.last.as_ref().expect("it was just set");
-        send_pages(feeders, file.checks().take_while(|_| !args.no_compare)).await?;
+        send_pages(feeders, file.checks().take_while(|_| !self.import.skips_comparison())).await?;
         Ok(file.counts.clone())
     }
 }
@@ -378,9 +408,12 @@ impl Follower<'_> {
     /// Brings the mirror to the end of the import, and checks that the destination can take its
     /// data.
     async fn finish(&mut self) -> Result<(ValueFile, Report), Failure> {
-        let Import { args, port, cluster, source, .. } = self.import;
-        let (file, report) =
-            if args.no_compare { self.finish_now().await? } else { self.finish_at_dump().await? };
+        let Import { port, cluster, source, .. } = self.import;
+        let (file, report) = if self.import.skips_comparison() {
+            self.finish_now().await?
+        } else {
+            self.finish_at_dump().await?
+        };
         cluster.plans(source, &file)?;
         port.check_empty(&file).await?;
         Ok((file, report))

@@ -6,11 +6,12 @@ mod cluster;
 mod etcd;
 mod files;
 mod follow;
-mod primary;
+pub(crate) mod primary;
 mod redis;
 mod scan;
-mod source;
+pub(crate) mod source;
 mod spool;
+pub(crate) mod standby;
 mod translate;
 
 use crate::job::interrupted;
@@ -31,6 +32,8 @@ use std::path::{Path, PathBuf};
   quorate import dump.rdb --keyspace cache
 
 To move with a short pause: start the command with --follow and wait for \"caught up\". Stop the clients that write to the source, and press Ctrl-C (or send SIGTERM). The command applies the last changes, and compares both sides. When it has printed \"done\", point the clients to the new address. They see no imported key before that.
+
+If the source is the port of `quorate backup follow`, the destination is a standby. Ctrl-C then cancels the import, and only `quorate backup promote` completes it.
 
 If the source is a node of a Redis Cluster, the command imports from all primaries. A Redis that refuses replicas is scanned, so its writers must be stopped first. With --follow, this command needs memory for all Redis data. The source is never changed.")]
 pub struct Command {

@@ -27,13 +27,13 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(super) const BEGIN_AGAIN: &str = "Run this command again";
 
 /// Connects to the servers of the source.
-pub(super) struct Servers<'a> {
+pub(crate) struct Servers<'a> {
     pub source: &'a Source,
     pub tls: Option<TlsOptions>,
 }
 
 impl Servers<'_> {
-    async fn ask(&self, address: &str, request: &[&[u8]]) -> io::Result<Reply> {
+    pub(crate) async fn ask(&self, address: &str, request: &[&[u8]]) -> io::Result<Reply> {
         self.connect(address).await?.send_request(request).await
     }
 
@@ -74,10 +74,10 @@ impl Servers<'_> {
 }
 
 /// The data of a server at one offset of its changes.
-pub(super) struct Fetched {
+pub(crate) struct Fetched {
     pub file: NamedTempFile,
     pub at: ReplicationOffset,
-    pub slots: Option<Slots>,
+    pub(super) slots: Option<Slots>,
 }
 
 impl Fetched {
@@ -89,19 +89,19 @@ impl Fetched {
 }
 
 /// A server, and its changes on their way to the destination.
-pub(super) struct Primary<'a> {
+pub(crate) struct Primary<'a> {
     servers: &'a Servers<'a>,
     /// It changes after a failover in a cluster.
     address: RefCell<String>,
     /// In a cluster: the slots of this primary, and the addresses of all nodes.
     cluster: Option<(Slots, &'a [String])>,
-    pub spool: Spool,
+    pub(super) spool: Spool,
     /// The position behind everything in the spool.
     received: RefCell<ReplicationOffset>,
 }
 
 impl<'a> Primary<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         servers: &'a Servers<'a>,
         address: &str,
         cluster: Option<(Slots, &'a [String])>,
@@ -149,7 +149,7 @@ impl<'a> Primary<'a> {
     }
 
     /// Joins the server, and stores its dump file. `on_bytes` gets the length of each chunk.
-    pub(super) async fn fetch(
+    pub(crate) async fn fetch(
         &self,
         on_bytes: impl Fn(u64),
     ) -> Result<(RedisReplica, Fetched), JoinError> {

@@ -4,6 +4,7 @@
 use super::Args;
 use super::cluster::{Cluster, Slots};
 use super::primary::{Primary, Servers, check_complete, read_dumps};
+use super::standby::Standby;
 use super::{follow, scan};
 use crate::load::pages::Files;
 use crate::load::redis_port::{self, RedisPort};
@@ -50,7 +51,16 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
         (false, _) => {
             copy(args, &servers, &primaries, &port, destination.as_ref(), &source).await?
         }
-        (true, Some(cluster)) => follow::import(args, &primaries, &port, cluster, &source).await?,
+        (true, Some(destination)) => {
+            // A follower is no cluster.
+            let standby = match cluster {
+                Some(_) => None,
+                None => Standby::of(&servers, &port.addresses[0])
+                    .await
+                    .map_err(|error| primaries[0].failure(&error))?,
+            };
+            follow::import(args, &primaries, &port, destination, &source, standby.as_ref()).await?
+        }
         (true, None) => {
             return Err(Failure::new(
                 "nothing was imported: --follow needs a Quorate cluster, and the role root there",

@@ -9,14 +9,14 @@ use std::str::FromStr;
 
 /// What the source is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Redis,
     Etcd,
 }
 
 /// A parsed URL.
 #[derive(Clone, Debug)]
-pub(super) struct Source {
+pub(crate) struct Source {
     pub kind: Kind,
     pub is_encrypted: bool,
     pub user: Option<User>,

@@ -7,7 +7,7 @@ mod flags;
 mod impact;
 mod list;
 mod split;
-mod wait;
+pub(crate) mod wait;
 
 use crate::api::Api;
 use clap::Subcommand;

@@ -8,14 +8,14 @@ use quorate_node::declaration::Strength;
 use std::time::{Duration, Instant};
 
 #[derive(clap::Args, Clone, Debug)]
-pub(super) struct Wait {
+pub(crate) struct Wait {
     /// Stop waiting after this time, with exit code 4. The change continues [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     wait: Option<Duration>,
 }
 
 impl Wait {
-    pub(super) fn at_most(limit: Duration) -> Wait {
+    pub(crate) fn at_most(limit: Duration) -> Wait {
         Wait { wait: Some(limit) }
     }
 
@@ -25,7 +25,7 @@ impl Wait {
 
     /// Waits until all members have confirmed the last change of a keyspace, and names the missing
     /// ones meanwhile.
-    pub(super) async fn for_all(
+    pub(crate) async fn for_all(
         &self,
         api: &Api,
         changed: KeyspaceInfo,

@@ -2,7 +2,7 @@
 
 pub(crate) mod restore;
 mod retention;
-mod save;
+pub(crate) mod save;
 mod status;
 
 use clap::Subcommand;

@@ -368,7 +368,9 @@ impl Args {
             emptied.map_err(|source| Failure::File { path: part.path().to_owned(), source })?;
 
             attempts += 1;
-            let error = match self.receive(&client, &gaps.all(), part).await {
+            let options =
+                SnapshotOptions { skipped_shards: gaps.all(), is_for_valkey: self.for_valkey };
+            let error = match receive(&client, &options, part).await {
                 // This node lacks memory or disk space, but another one may have it.
                 Err(Failure::Client(error)) if error.code() == Some(Code::ResourceExhausted) => {
                     client = self.client(&[untried.next().ok_or(error)?], keyspace)?;
@@ -415,37 +417,34 @@ impl Args {
             gaps = new_gaps;
         }
     }
+}
 
-    /// Writes the stream to a file and syncs it. Returns its length.
-    async fn receive(
-        &self,
-        client: &Client,
-        skipped: &[u32],
-        part: &NamedTempFile,
-    ) -> Result<u64, Failure> {
-        let failed = |source| Failure::File { path: part.path().to_owned(), source };
-        let options =
-            SnapshotOptions { skipped_shards: skipped.to_vec(), is_for_valkey: self.for_valkey };
-        let mut stream = client.snapshot_with(&options).await?;
-        let mut out = BufWriter::new(part.as_file());
-        let progress = progress_line("{binary_bytes} of {binary_total_bytes}");
-        let mut len_bytes = 0;
-        while let Some(bytes) = stream.next().await? {
-            out.write_all(&bytes).map_err(failed)?;
-            len_bytes += bytes.len() as u64;
-            let (received, left) = stream.progress();
-            progress.set_length(received + left);
-            progress.set_position(received);
-        }
-        let file = out.into_inner().map_err(|error| failed(error.into_error()))?;
-        if dumps::is_one(part.path()) {
-            // An RDB file has its own checksum; the one after it only protected the transfer.
-            len_bytes -= SUM_LEN_BYTES;
-            file.set_len(len_bytes).map_err(failed)?;
-        }
-        file.sync_all().map_err(failed)?;
-        Ok(len_bytes)
+/// Writes a snapshot to a file and syncs it. Returns its length.
+pub(crate) async fn receive(
+    client: &Client,
+    options: &SnapshotOptions,
+    part: &NamedTempFile,
+) -> Result<u64, Failure> {
+    let failed = |source| Failure::File { path: part.path().to_owned(), source };
+    let mut stream = client.snapshot_with(options).await?;
+    let mut out = BufWriter::new(part.as_file());
+    let progress = progress_line("{binary_bytes} of {binary_total_bytes}");
+    let mut len_bytes = 0;
+    while let Some(bytes) = stream.next().await? {
+        out.write_all(&bytes).map_err(failed)?;
+        len_bytes += bytes.len() as u64;
+        let (received, left) = stream.progress();
+        progress.set_length(received + left);
+        progress.set_position(received);
     }
+    let file = out.into_inner().map_err(|error| failed(error.into_error()))?;
+    if dumps::is_one(part.path()) {
+        // An RDB file has its own checksum; the one after it only protected the transfer.
+        len_bytes -= SUM_LEN_BYTES;
+        file.set_len(len_bytes).map_err(failed)?;
+    }
+    file.sync_all().map_err(failed)?;
+    Ok(len_bytes)
 }
 
 /// The socket of the node that runs with the data directory `data`.

@@ -1,0 +1,152 @@
+//! `quorate backup follow` feeds a Valkey, a Redis and a standby cluster.
+
+use crate::harness::cluster::{Cluster, launcher, steady};
+use crate::harness::process::{Process, free_address, run, start, wait_until};
+use crate::harness::redis::Redis;
+use crate::teams::{check, root};
+use crate::transfers::redis_files::fill;
+use quorate_redis_oracle::Server;
+use std::path::Path;
+
+/// One node with a backup in `dir`.
+fn backed_up(dir: &Path) -> Cluster {
+    let cluster = Cluster::start(&steady().nodes(1));
+    root(&cluster, "keyspace create shop --data redis --shards 4");
+    root(&cluster, &format!("backup enable {}/bucket", dir.display()));
+    cluster
+}
+
+/// Returns the process, when it has its copy, and the address of its port.
+fn follow(dir: &Path, arguments: &str) -> (Process, String) {
+    let address = free_address();
+    let line = format!("backup follow {arguments} --listen {address}");
+    let mut follower = start(&Vec::from_iter(line.split_whitespace()), &dir.join("follower.log"));
+    follower.wait_for("REPLICAOF");
+    (follower, address)
+}
+
+fn replica_of(server: &Server, address: &str) -> Redis {
+    let mut replica = Redis::connect(&server.address().to_string());
+    replica.check(&format!("REPLICAOF {}", address.replace(':', " ")), "OK");
+    replica
+}
+
+fn wait_for(replica: &mut Redis, line: &str, expect: &str) {
+    wait_until(&format!("{line} gives {expect}"), || replica.text(line).contains(expect));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cluster_is_left_only_for_an_equal_replica() {
+    let (Some(valkey), Some(redis)) = (Server::valkey(), Server::reference(&[])) else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = backed_up(dir.path());
+    let mut client = Redis::open(&cluster, 0, "KEYSPACE shop");
+    for line in ["SET text 1", "HSETEX session EX 3600 FIELDS 2 a 1 b 2", "RPUSH list a b a"] {
+        assert!(!client.reply(line).is_error(), "{line}");
+    }
+
+    let (follower, address) =
+        follow(dir.path(), &format!("shop --from {}/bucket", dir.path().display()));
+    let mut replicas = [&valkey, &redis].map(|server| replica_of(server, &address));
+    replicas.iter_mut().for_each(|replica| wait_for(replica, "HGET session a", "1"));
+
+    // The deadlines pass before the replicas get these commands.
+    root(&cluster, "keyspace split shop --yes");
+    for line in [
+        "MSET a 1 b 2 c 3 d 4",
+        "LREM list -1 a",
+        "SET renewed 1 PX 900",
+        "PERSIST renewed",
+        "HPEXPIRE session 900 FIELDS 2 a b",
+        "HPERSIST session FIELDS 1 a",
+        "FUNCTION LOAD #!lua~name=f\nredis.register_function('seven',function()return~7~end)",
+    ] {
+        assert!(!client.reply(line).is_error(), "{line}");
+    }
+
+    let leave = |server: &Server, succeeds, expect| {
+        let line = format!("backup leave shop --replica redis://{} --yes", server.address());
+        check(&cluster, "root", &line, succeeds, expect)
+    };
+    leave(&valkey, true, "REPLICAOF NO ONE");
+    client.check("SET text 2", "READONLY");
+    leave(&redis, true, "0 different");
+
+    let [replica, _] = &mut replicas;
+    replica.check("CONFIG SET replica-read-only no", "OK");
+    replica.check("LPOP list", "a");
+    leave(&valkey, false, "\"list\" in database 0 has another value");
+
+    // A replica continues after a lost connection. It gets no dump, which would repair the list.
+    root(&cluster, "keyspace alter shop --unset read-only --yes");
+    replica.check("CLIENT KILL TYPE master", "Integer(1)");
+    client.until("SET text 3", "OK");
+    wait_for(replica, "GET text", "3");
+    replica.check("LLEN list", "Integer(1)");
+
+    root(&cluster, "keyspace alter shop --shards 2 --yes");
+    wait_for(replica, "LLEN list", "Integer(2)");
+    assert!(follower.terminate().success());
+    leave(&valkey, false, "cannot be asked");
+}
+
+#[test]
+#[ignore = "slow"]
+fn only_a_command_promotes_a_standby() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(&steady().nodes(1));
+    root(&cluster, &format!("backup enable {}/bucket", dir.path().display()));
+    let mut client = Redis::open(&cluster, 0, "SELECT 0");
+    fill(&mut client.0);
+
+    let password = dir.path().join("password");
+    std::fs::write(&password, "secret\n").unwrap();
+    let flags = format!(
+        "redis --from {}/bucket --password-file {}",
+        dir.path().display(),
+        password.display()
+    );
+    let (_follower, address) = follow(dir.path(), &flags);
+    let mut stranger = Redis::connect(&address);
+    stranger.check("PSYNC ? -1", "NOAUTH");
+    stranger.check("AUTH guess", "WRONGPASS");
+    stranger.check("PROMOTE anything", "NOAUTH");
+
+    let standby = Cluster::start(&launcher().nodes(1));
+    let url = format!("valkey://:secret@{address}");
+    let import = || {
+        let arguments = ["import", &url, "--to", &standby[0].addresses.redis, "--follow"];
+        let mut import = start(&arguments, &dir.path().join("import.log"));
+        import.wait_for("until `quorate backup promote`");
+        import
+    };
+    let mut copy = Redis::open(&standby, 0, "SELECT 3");
+    assert!(!import().terminate().success());
+    copy.check("DBSIZE", "Integer(0)");
+
+    let import = import();
+    client.check("SET last 1", "OK");
+    let written_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let mut observer = Redis::connect(&address);
+    observer.check("AUTH secret", "OK");
+    wait_until("the follower has the write", || {
+        let info = observer.text("INFO");
+        let moment = info.split("moment_ms:").nth(1).unwrap().split('\\').next().unwrap();
+        moment.parse::<u128>().unwrap() > written_ms
+    });
+    cluster.kill_all();
+
+    let unconfirmed = run(&["backup", "promote", "--follower", &url]);
+    assert!(!unconfirmed.status.success());
+    let promoted = run(&["backup", "promote", "--follower", &url, "--yes"]);
+    assert!(promoted.status.success(), "{promoted:?}");
+    assert!(import.wait().success());
+    copy.check("MGET last elsewhere", "[Bulk(b\"1\"), Bulk(b\"1\")]");
+}
+
+#[test]
+fn a_port_for_other_machines_needs_a_password_and_tls() {
+    let refused = run(&["backup", "follow", "redis", "--listen", "0.0.0.0:0"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("gets all data"), "{refused:?}");
+}
