@@ -46,6 +46,7 @@ jobs:
           - bench performance --quick
           - compat redis-diff
           - compat redis-diff --shards
+          - compat redis-diff --sequences 150 --splits 12 --replicas 12
           - bench redis-memory
           - compat redis-packages
           - compat redis-packages --shards

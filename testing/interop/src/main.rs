@@ -38,6 +38,7 @@ mod redis_diff;
 mod redis_differences;
 mod redis_faults;
 mod redis_packages;
+mod redis_replicas;
 mod redis_smoke;
 mod redis_suite;
 mod shop;

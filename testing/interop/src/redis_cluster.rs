@@ -13,6 +13,7 @@ use serde_json::Value;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 use xtask::binary;
@@ -148,16 +149,7 @@ impl Endpoint {
         let convert =
             format!("keyspace alter redis --replicas 3 --shards {} --yes", 1 + round / 4 % 3);
         let line = if round.is_multiple_of(4) { &convert } else { "keyspace split redis --yes" };
-        let output = std::process::Command::new(&cluster.binary)
-            .args(line.split(' '))
-            .args(["--endpoints", &cluster.client_address])
-            .output();
-        let output = output.map_err(|error| error.to_string())?;
-        if output.status.success() {
-            Ok(())
-        } else {
-            Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)))
-        }
+        cluster.run(line)
     }
 
     /// Checks that no node has panicked.
@@ -218,6 +210,26 @@ impl RedisCluster {
 
     pub fn kind(&self) -> Kind {
         self.kind
+    }
+
+    /// The program with these arguments, which are separated by spaces, for this cluster.
+    pub fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.args(line.split(' ')).args(["--endpoints", &self.client_address]);
+        command
+    }
+
+    /// Runs such a command.
+    ///
+    /// # Errors
+    /// What it has printed, if it fails.
+    pub fn run(&self, line: &str) -> Result<(), String> {
+        let output = self.command(line).output().map_err(|error| error.to_string())?;
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)))
+        }
     }
 
     /// The ports for Redis clients, one for each node.

@@ -3,10 +3,11 @@
 //! Random sequences come from seeds (`quorate-redis-oracle`) and are sent with both versions of the
 //! protocol. Responses must have the same bytes. Where Redis leaves the response open, any allowed
 //! one is accepted, and counted with the reason. In the middle of some sequences, nodes are killed
-//! and restarted.
+//! and restarted. After others, replicas of the cluster are compared with it.
 
 use crate::redis_cluster::{Endpoint, Kind, TARGET_USAGE, Target};
 use crate::redis_differences::Differences;
+use crate::redis_replicas::Replicas;
 use quorate_redis_oracle::{
     Connection, Pair, Script, Server, compare, compare_clients, reason, sequence,
 };
@@ -21,7 +22,8 @@ const USAGE: &str = "options:
   --sequences N          sequences for each version of the protocol (1000)
   --seed N               seed of the first sequence (1)
   --restarts N           in so many sequences, kill and restart nodes (6)
-  --splits N             in so many sequences, split a shard or convert the keyspace at a random step (0)";
+  --splits N             in so many sequences, split a shard or convert the keyspace at a random step (0)
+  --replicas N           after so many sequences, compare a Valkey and a Redis that follow the backup (0)";
 const PROTOCOLS: [Protocol; 2] = [Protocol::Resp2, Protocol::Resp3];
 /// The step before which nodes are restarted. Most keys exist then, and some writes still follow.
 const RESTART_STEP: usize = 15;
@@ -36,6 +38,7 @@ pub struct Options {
     seed: u64,
     restarts: u64,
     splits: u64,
+    replicas: u64,
     /// Whether to compare what subscribers receive. That depends on short timeouts.
     has_subscribers: bool,
 }
@@ -48,6 +51,7 @@ impl Options {
         seed: 1,
         restarts: 1,
         splits: 0,
+        replicas: 0,
         has_subscribers: false,
     };
 
@@ -66,6 +70,7 @@ impl Options {
                 "--sequences" => options.sequences = number()?,
                 "--seed" => options.seed = number()?,
                 "--splits" => options.splits = number()?,
+                "--replicas" => options.replicas = number()?,
                 "--restarts" => options.restarts = number()?,
                 other => return Err(format!("unknown option {other:?}\n{usage}")),
             }
@@ -73,6 +78,7 @@ impl Options {
         if options.endpoint.is_some() {
             options.restarts = 0;
             options.splits = 0;
+            options.replicas = 0;
         }
         Ok(options)
     }
@@ -86,13 +92,13 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (target, arguments) = Target::take(arguments);
     let options = Options::parse(&arguments)?;
     let redis = start_redis()?;
-    let endpoint = Endpoint::open(
-        root,
-        &target,
-        options.endpoint.as_deref(),
-        &root.join("target/redis-diff"),
-    )?;
-    check(&redis, &endpoint, &options)
+    let dir = root.join("target/redis-diff");
+    let endpoint = Endpoint::open(root, &target, options.endpoint.as_deref(), &dir)?;
+    let replicas = match &endpoint {
+        Endpoint::Started(cluster) if options.replicas > 0 => Some(Replicas::start(cluster, &dir)?),
+        _ => None,
+    };
+    check(&redis, &endpoint, replicas.as_ref(), &options)
 }
 
 /// Starts the Redis to compare with.
@@ -108,7 +114,12 @@ pub fn start_redis() -> Result<Server, String> {
 ///
 /// # Errors
 /// The differences that are not documented.
-pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(), String> {
+pub fn check(
+    redis: &Server,
+    endpoint: &Endpoint,
+    replicas: Option<&Replicas<'_>>,
+    options: &Options,
+) -> Result<(), String> {
     let mut differences =
         Differences::new(if options.splits > 0 { Kind::Sharded } else { endpoint.kind() });
     for protocol in PROTOCOLS {
@@ -130,6 +141,7 @@ pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(
     let mut compared = 0;
     let mut restarts = 0;
     let mut splits = 0;
+    let mut comparisons = 0;
     let mut free = BTreeMap::<String, u64>::new();
     let runs = PROTOCOLS.into_iter().flat_map(|protocol| seeds().map(move |seed| (protocol, seed)));
     for (number, (protocol, seed)) in (1..).zip(runs) {
@@ -164,9 +176,16 @@ pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(
             let context = format!("--seed {seed} --sequences 1, {protocol:?}: {}", &text[..last]);
             differences.note(&text[last..], &context);
         }
+
+        if let Some(replicas) = replicas
+            && number * options.replicas >= (comparisons + 1) * total
+        {
+            replicas.compare().map_err(|error| format!("after the seed {seed}: {error}"))?;
+            comparisons += 1;
+        }
     }
     println!(
-        "redis-diff: {compared} responses compared, with {restarts} restarts and {splits} changes of shards"
+        "redis-diff: {compared} responses compared, with {restarts} restarts, {splits} changes of shards and {comparisons} comparisons of replicas"
     );
     for (command, count) in free {
         println!(

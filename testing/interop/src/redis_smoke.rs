@@ -38,7 +38,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         source
             .iter()
             .try_for_each(|source| own_tests::run(source, &SMOKE_UNITS, &[], &endpoint))?;
-        redis_diff::check(&redis, &endpoint, &Options::SMOKE)?;
+        redis_diff::check(&redis, &endpoint, None, &Options::SMOKE)?;
         println!("{kind:?}: passed in {:.0?}", begun.elapsed());
     }
     Ok(())

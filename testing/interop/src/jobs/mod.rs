@@ -3,7 +3,7 @@
 use crate::cluster::empty_dir;
 use crate::etcd_programs::kubernetes;
 use crate::libraries::Libraries;
-use crate::{etcd, launcher};
+use crate::{etcd, launcher, redis_packages};
 use std::env;
 use std::path::{Path, PathBuf};
 use xtask::{binary, conda, packages, steps};
@@ -20,7 +20,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     packages::need(&["openssl"])?;
     let dir = root.join("target/jobs");
     empty_dir(&dir.join("run"))?;
-    let mut python = launcher::python(root, Libraries::install(&dir, &PYTHON, &[])?.python());
+    let libraries = Libraries::install(&dir, &PYTHON, &redis_packages::jobs::PACKAGES)?;
+    let mut python = launcher::python(root, libraries.python());
+    python.env("NODE_PATH", dir.join("node_modules"));
     let etcdctl = etcd::client(&etcd::fetch(root)?)?;
     let mut path = vec![
         etcdctl.with_file_name(""),

@@ -1,4 +1,4 @@
-"""Interrupts each kind of job in each phase, measures large jobs, and moves Kubernetes in from etcd."""
+"""Interrupts each kind of job in each phase, measures large jobs, moves Kubernetes in from etcd, and BullMQ in and out."""
 
 import argparse
 import contextlib
@@ -13,6 +13,7 @@ from pathlib import Path
 
 import kubernetes_move
 import load_speed
+import queue_move
 import redis
 from launcher import moment
 from locks import Locks
@@ -20,7 +21,7 @@ from nodes import Client, Cluster, until
 
 parser = argparse.ArgumentParser(prog="cargo xtask trial jobs")
 parser.add_argument("quorate")
-parser.add_argument("--only", default="", help="pause, kubernetes, imports, restores, or a part of a case, such as undo-fencing")
+parser.add_argument("--only", default="", help="pause, kubernetes, bullmq, imports, restores, or a part of a case, such as undo-fencing")
 parser.add_argument("--keys", type=int, default=1_000_000, help="for the measurements")
 options = parser.parse_args()
 
@@ -282,6 +283,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 parts = {
     "pause": pause,
     "kubernetes": lambda: kubernetes_move.trial(options.quorate),
+    "bullmq": lambda: queue_move.trial(options.quorate, options.keys),
     "imports": lambda: load_speed.imports(options.quorate, options.keys),
     "restores": lambda: load_speed.restores(options.quorate, options.keys),
 }
