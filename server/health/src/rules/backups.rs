@@ -39,7 +39,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
             format!("The backup of {} has a gap.", list(gaps.iter().map(|(_, name)| name)));
         let finding = Finding::new(Kind::BackupGap, Severity::Note, problem)
             .since(*end_s)
-            .impact("The moments in the gap cannot be restored. Earlier and later ones can.");
+            .impact("You cannot restore to a time in the gap. Earlier and later times work.");
         out.push(finding.fix("quorate backup status", "lists them"));
     }
 }

@@ -35,7 +35,7 @@ fn disk(cluster: &Cluster<'_>, name: &str, scrub: &ScrubStatus) -> Option<Findin
     let keeps_failing = count >= FAILING_FINDINGS;
     let problem = match &scrub.error {
         _ if keeps_failing => format!(
-            "The disk of {name} keeps failing: it has damaged data {} in {FAILING_DAYS} days.",
+            "The disk of {name} keeps failing: damage was found {} in {FAILING_DAYS} days.",
             counted(count, "time")
         ),
         Some(error) => format!("{name} cannot check its data for damage: {error}."),
@@ -99,7 +99,7 @@ fn missing_writes(keyspaces: &[Keyspace<'_>], name: &str, scrub: &ScrubStatus) -
         scrub.missing_writes.iter().any(|missing| missing == keyspace.name) && serves(keyspace)
     });
     let problem = format!(
-        "Damage on {name} has destroyed writes to {} that no other replica has sent yet.",
+        "Damage on {name} has destroyed writes to {} that it has not recovered from other replicas yet.",
         list(&incomplete)
     );
     (!incomplete.is_empty()).then(|| {
@@ -119,7 +119,7 @@ fn no_good_copy(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Findin
     let shards = keyspace.numbers(|shard| is_stuck(cluster, shard));
     let name = keyspace.name;
     let problem = format!(
-        "{} has no replica that responds and is known to be complete.",
+        "{} has no reachable replica that is known to be complete.",
         keyspace.part(&shards)
     );
     let mut finding =
@@ -136,7 +136,7 @@ fn no_good_copy(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Findin
             .fix(format!("quorate keyspace copy {name} {name}-saved"), "saves Redis data. Restore etcd keys from a backup. Then delete the damaged keyspace"),
         ReplicaDamage::LastBatch | ReplicaDamage::Entries => finding
             .impact("Its requests fail. Nothing was deleted.")
-            .fix(ACCEPT_LOSS, format!("gives up the writes from the damage on. On each damaged node: {ONCE}")),
+            .fix(ACCEPT_LOSS, format!("discards the damaged writes and all later ones. On each damaged node: {ONCE}")),
         ReplicaDamage::Tables => finding
             .impact("Its requests fail. The damaged files are kept.")
             .fix(format!("quorate keyspace delete {name} --yes"), "then restore it from a backup"),

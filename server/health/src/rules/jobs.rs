@@ -46,9 +46,9 @@ pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) 
 fn loading(job: &JobStatus) -> Finding {
     let problem = format!("Job {} ({}) has not ended.", job.id, job.summary);
     let impact = if job.is_partial {
-        "Clients see a part of its result. Unless it adds missing keys, their writes to these keys wait."
+        "Clients see partial results. Writes to the selected keys wait, unless the job only adds missing keys."
     } else {
-        "Clients do not see its keys yet, and it can replace what they write."
+        "Clients do not see the loaded keys yet. The job can overwrite what clients write."
     };
     Finding::new(Kind::LoadRunning, Severity::Warning, problem)
         .impact(impact)

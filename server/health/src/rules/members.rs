@@ -89,7 +89,7 @@ pub fn nobody_responds(unreached: &[Unreached]) -> Finding {
         Severity::Critical,
         format!("No node responds{separator}{errors}."),
     )
-    .impact("No node runs, or this command needs other settings than the ones that it has.")
+    .impact("Either no node is running, or this command has the wrong connection settings.")
     .fix(
         "set -a; . client.env; set +a",
         "`quorate init` writes this file: addresses, authority, password",
@@ -121,7 +121,7 @@ fn absence(
     let is_down = finding.kind == Kind::NodeDown;
     let mut impact = match (&stopped[..], &at_risk[..]) {
         ([], []) => {
-            format!("{its} clients must use other nodes. All keyspaces can lose a further node.")
+            format!("{its} clients must use other nodes. All keyspaces tolerate one more failure.")
         }
         ([], _) => {
             format!(
@@ -433,7 +433,7 @@ fn rebuilt(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Opt
     let copying = names(keyspaces, |keyspace| {
         keyspace.shards.iter().any(|shard| is_copying(shard) && shard.spare(|_| true) == Some(0))
     });
-    let mut impact = "If its volume was not mounted, it now fills another disk.".to_owned();
+    let mut impact = "If its volume was not mounted, it now writes to the wrong disk.".to_owned();
     if !copying.is_empty() {
         impact += &format!(" Until it has copied {}, do not stop another node.", list(&copying));
     }
@@ -476,7 +476,7 @@ fn replaced(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Fi
     if !copying.is_empty() {
         return finding
             .impact(format!(
-                "Until its shards are copied, {} can lose fewer nodes.",
+                "Until its shards are copied, fault tolerance is reduced for {}.",
                 list(&copying)
             ))
             .affecting(copying)

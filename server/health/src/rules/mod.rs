@@ -117,7 +117,7 @@ fn save_remaining_data(
         if unsaved.is_empty() {
             return finding;
         }
-        reason = "too: it has newer writes of some shards";
+        reason = "too, because it has newer writes for some shards";
     }
 }
 

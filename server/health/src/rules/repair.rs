@@ -45,7 +45,7 @@ fn explain(reason: &RepairWithheld) -> (String, &'static str, &'static str) {
             "for each machine that is lost; start the others. If a shard has no leader, use `quorate member recover`",
         ),
         RepairWithheld::AfterOutage => (
-            "the wait paused while a third or more of the nodes were down".to_owned(),
+            "the repair timer paused while a third or more of the nodes were down".to_owned(),
             "quorate member remove NAME",
             "if the machine is lost; otherwise, the repair begins after the rest of --repair-after",
         ),

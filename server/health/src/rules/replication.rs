@@ -254,7 +254,7 @@ fn behind(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Opti
     };
 
     let impact =
-        format!("Reads on {name} wait or are stale, and it does not help to tolerate a failure.");
+        format!("Reads on {name} wait or are stale, and it does not count toward fault tolerance.");
     Some(finding.node(name).keyspaces(&lacking).impact(impact))
 }
 
@@ -274,7 +274,7 @@ fn dominant_region(
         return None;
     }
     let problem = format!(
-        "The region {region} holds so many replicas of {} that no quorum is left without it.",
+        "Without the region {region}, too few replicas of {} are left for a quorum.",
         list(&dependent)
     );
     let mut finding = Finding::new(Kind::RegionHoldsMajority, severity, problem)

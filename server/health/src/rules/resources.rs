@@ -70,7 +70,7 @@ fn disk_space(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Op
             let forecast = forecast(status.disk.full_in_s);
             let problem = format!("The disk of {name} is {state}: {sizes}.{forecast}");
             Finding::new(Kind::DiskFull, Severity::Warning, problem)
-                .impact("Below the reserve, it will pause, or its shards will refuse writes that add data.")
+                .impact("If free space falls below the reserve, the node will pause, or its shards will refuse writes that add data.")
         }
     };
     let advice =
@@ -99,7 +99,7 @@ fn disk_speed(cluster: &Cluster<'_>, name: &str, disk: &DiskStatus) -> Option<Fi
     let advice = format!(
         "on {name}: shows whether other programs use the disk; otherwise, use a faster one"
     );
-    let impact = format!("Writes are slow through {name}, and wherever a quorum needs it.");
+    let impact = format!("Writes are slow if they go through {name}, or need it for a quorum.");
     Some(finding.impact(impact).fix("iostat -x 1", advice))
 }
 
@@ -132,7 +132,7 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
 
     if let Some(max) = memory.max_bytes.filter(|_| memory.was_unaccounted) {
         let problem = format!(
-            "{name} has used much more memory than its data and its pool explain: {}.",
+            "{name} has used much more memory than its data and buffers account for: {}.",
             usage(max)
         );
         let severity = if memory.is_full { Severity::Critical } else { Severity::Warning };
@@ -265,7 +265,7 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
             .fix(
                 format!("quorate kv compact {} --keyspace {name}", history.revision),
                 format!(
-                    "discards its history; that and its leases have {}",
+                    "discards the history; history and leases use {}",
                     bytes(history.len_bytes)
                 ),
             ),

@@ -125,7 +125,7 @@ fn versions(cluster: &Cluster<'_>) -> Option<Finding> {
         format!("The nodes run different versions: {versions}."),
     )
     .since(since_s)
-    .impact("What is new in the newest version stays off until all nodes have it.")
+    .impact("New features stay off until all nodes run the newest version.")
     .fix(
         "apt-get install ./quorate_*.deb && systemctl restart quorate",
         "on one node after the other",
@@ -157,7 +157,7 @@ fn peer_transition(cluster: &Cluster<'_>, name: &str, status: &NodeStatus) -> Op
     )
     .node(name)
     .since(since_s)
-    .impact("It accepts peers without the new protection, and so attackers, too.")
+    .impact("It still accepts peers without the new protection, including attackers.")
     .fix(
         "systemctl restart quorate",
         format!("on {name}, without that setting, once all members have the protection"),
@@ -189,7 +189,7 @@ fn next_start(name: &str, status: &NodeStatus) -> Option<Finding> {
     );
     let finding = Finding::new(Kind::NextStartFails, Severity::Warning, problem)
         .node(name)
-        .impact("It still runs with what it has open. Do not restart it before this is repaired.")
+        .impact("The node keeps running for now. Do not restart it until you have fixed this.")
         .fix(
             format!("ls -lt /etc/quorate; df -i {}", super::data_dir(Some(status))),
             format!("on {name}: shows what has changed, and the free inodes"),

@@ -314,7 +314,7 @@ fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
             let problem = format!("A restore has parked {}{place}.", counted(restored, "saga"));
             let filter = format!("--because 'restored from a backup'{option}");
             let finding = Finding::new(Kind::SagasNeedOperator, Severity::Warning, problem)
-                .impact("These sagas make no progress, and keep their locks. Their services may know more than they do.")
+                .impact("These sagas make no progress, and keep their locks. Their services may have done steps since the backup.")
                 .fix(format!("quorate saga list --needs-operator{option}"), "shows them: compare each with its services")
                 .fix(format!("quorate saga cancel ID --reason TEXT{option}"), "undoes one")
                 .fix(format!("quorate saga resume {filter} --yes"), "continues the others");
