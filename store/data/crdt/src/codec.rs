@@ -417,6 +417,14 @@ mod tests {
         assert!(decode(&encoded(Stamp::NEVER), Stamp::NEVER, 3).is_err(), "there is no database 3");
     }
 
+    /// No recorded data directory has one: a single node has no write that others lack.
+    #[test]
+    fn a_replacing_string_keeps_its_format() {
+        let body = Bytes::from_static(b"\x01\x04\x04\x01d\x00\x01\x00\x01\x02\x01\x011\x00");
+        let update = stamp(1, 9 << 40, 0);
+        assert_eq!(decode(&body, update, 4), Ok(deltas().split_off(7)));
+    }
+
     proptest! {
         #![proptest_config(quorate_testkit::cases(256))]
 

@@ -828,15 +828,12 @@ impl Registers {
         // The names of the first spilled rows, besides those of values.
         let mut names = Vec::new();
         for row in tables.range(STATE, (from, Bound::Unbounded), Direction::Forward) {
-            let row = row?.1;
-            let deltas = codec::decode(&row, Stamp::NEVER, self.dataset.databases());
-            for delta in deltas.map_err(rows::corrupt)? {
-                newest = delta.stamps().map(|stamp| stamp.timestamp.time).fold(newest, u64::max);
+            let delta = rows::delta_within(&row?.1, self.dataset.databases())?;
+            newest = delta.stamps().map(|stamp| stamp.timestamp.time).fold(newest, u64::max);
 
-                names.extend(self.spill_previous(&delta, before_ms));
-                names.extend(self.restore(delta));
-                names.truncate(OPENED_TOMBSTONES_MAX);
-            }
+            names.extend(self.spill_previous(&delta, before_ms));
+            names.extend(self.restore(delta));
+            names.truncate(OPENED_TOMBSTONES_MAX);
         }
         let expiry = self.restored_expiry.take();
         names.extend(expiry.and_then(|last| self.spill_restored(last, before_ms)));

@@ -109,8 +109,14 @@ pub fn scan(
 
 /// The content of a row.
 pub fn delta(row: &Bytes) -> Result<Delta, TableError> {
-    let delta = codec::decode(row, Stamp::NEVER, u16::MAX).map_err(corrupt)?.pop();
-    delta.ok_or_else(|| corrupt(DecodeError::Invalid { field: "delta" }))
+    delta_within(row, u16::MAX)
+}
+
+/// The same, if it is for one of this many databases.
+pub fn delta_within(row: &Bytes, databases: u16) -> Result<Delta, TableError> {
+    let deltas = codec::decode(row, Stamp::NEVER, databases).map_err(corrupt)?;
+    let [delta] = deltas.try_into().map_err(|_| corrupt(DecodeError::Invalid { field: "row" }))?;
+    Ok(delta)
 }
 
 /// `None` if the row is a tombstone of a key or database.
