@@ -3,20 +3,18 @@
 //! **Problem:** a script with keys in several shards runs again for each key that it discovers. A
 //! job of a queue then costs 30 times as much, and shards never merge.
 //!
-//! **Idea:** each run notes the lowest and the highest bucket of its keys. If a split would come
-//! between them, the replica remembers the run, and its keyspace does not split by itself.
+//! **Idea:** each run notes the lowest and the highest bucket of its keys. If they differ, a split
+//! can come between them. The replica remembers the run, and its keyspace does not split by itself.
 
-use crate::databases::slot::{SLOTS, bucket};
+use crate::databases::slot::bucket;
 use bytes::Bytes;
-use quorate_types::BUCKETS;
-use std::ops::RangeInclusive;
 
 /// A longer prefix is shortened.
 const PREFIX_LEN_MAX_BYTES: usize = 39;
 /// A prefix ends with one of these, so that it has no part of an id.
 const SEPARATORS: &[u8] = b":/.|_-";
 
-/// A run of a script whose keys a split would separate, or has separated. The newer one is the
+/// A run of a script whose keys splits can separate, or has separated. The newer one is the
 /// greater one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SpanningScript {
@@ -67,23 +65,14 @@ impl KeySpan {
         self.command = Some(command);
     }
 
-    /// `None` if the next split of the shard with these slots would leave the keys together.
-    /// `is_separated` is set for a dry run.
-    pub(crate) fn judge(
-        &self,
-        slots: Option<&RangeInclusive<u16>>,
-        is_separated: bool,
-        at_ms: i64,
-    ) -> Option<SpanningScript> {
+    /// `None` if no split can separate the keys. `is_separated` is set for a dry run.
+    pub(crate) fn judge(&self, is_separated: bool, at_ms: i64) -> Option<SpanningScript> {
         let (common, lowest, highest) = match &self.keys {
             Some((common, lowest, highest)) => (&common[..], *lowest, *highest),
             None => (&[][..], 0, 0),
         };
 
-        // A dry run knows no shards, but it happens only for keys of several ones.
-        let middle = if is_separated { highest.into() } else { middle_bucket(slots) };
-        let is_spanning = u16::from(lowest) < middle && middle <= highest.into();
-        if !is_spanning && self.command.is_none() {
+        if lowest == highest && self.command.is_none() {
             return None;
         }
 
@@ -94,10 +83,4 @@ impl KeySpan {
         let command = self.command.map(|name| (at_ms, name));
         Some(SpanningScript { at_ms, is_separated, command, prefix, prefix_len: len as u8 })
     }
-}
-
-/// The first bucket that the next split would move, as in `ShardSet::middle`.
-fn middle_bucket(slots: Option<&RangeInclusive<u16>>) -> u16 {
-    let (start, end) = slots.map_or((0, SLOTS), |slots| (*slots.start(), slots.end() + 1));
-    start.midpoint(end) / (SLOTS / BUCKETS)
 }

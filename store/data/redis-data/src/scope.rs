@@ -119,7 +119,7 @@ impl KeyScope {
 
     /// A script has ended.
     pub(crate) fn note_script(&mut self, at_ms: i64, span: &KeySpan) {
-        if let Some(script) = span.judge(self.slots(), self.is_dry_run(), at_ms) {
+        if let Some(script) = span.judge(self.is_dry_run(), at_ms) {
             let command = script.command.or(self.spanning_script.and_then(|last| last.command));
             self.spanning_script.insert(script).command = command;
         }

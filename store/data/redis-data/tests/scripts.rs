@@ -425,14 +425,14 @@ fn binary_texts_reach_a_script_unchanged() {
 
 /// The slots of `q:a`, `q:b` and `q:c` are 14,817, 2,434 and 6,563.
 #[test]
-fn a_script_is_noted_if_the_next_split_would_separate_its_keys() {
+fn a_script_is_noted_if_splits_can_separate_its_keys() {
     const GET: &str = "return redis.call('GET', ARGV[1])";
     let [whole, lower_half] = [Some(0..=16_383), Some(0..=8191)];
     for (slots, script, keys, expect) in [
         (&whole, GET, &["1", "q:a", "q:b"][..], Some(("q:", None))),
         (&None, "return 1", &["2", "q:a", "q:b"], Some(("q:", None))),
         (&whole, GET, &["1", "{q}:a", "{q}:b"], None),
-        (&whole, GET, &["1", "q:c", "q:b"], None),
+        (&whole, GET, &["1", "q:c", "q:b"], Some(("q:", None))),
         (&lower_half, GET, &["1", "q:c", "q:b"], Some(("q:", None))),
         (&whole, "return redis.call('SCAN', 0)", &["0"], Some(("", Some("scan")))),
         (&lower_half, "return redis.call('SCAN', 0)", &["0"], None),
