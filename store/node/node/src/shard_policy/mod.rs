@@ -19,7 +19,7 @@ use crate::declaration::{Declarations, Keyspace};
 use crate::room::{Growth, Rooms};
 use led::Led;
 pub use led::{Load, Observation, SPANNING_SCRIPTS_KEPT_S};
-use quorate_membership::{ClusterMetadata, MemberCommand, Usage};
+use quorate_membership::{ClusterMetadata, MemberCommand, MergeMode, Phase, Task, Usage};
 use quorate_types::{GroupId, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -138,6 +138,7 @@ impl ShardPolicy {
             // A keyspace splits one shard at a time, the largest first.
             if entry.splitting.is_none()
                 && !has_spanning_scripts
+                && !cluster.has_new_data(keyspace)
                 && cluster.declarations.has_room_for_shard()
                 && let Some((at, usage)) = due.into_iter().max_by_key(|(_, usage)| usage.len_bytes)
             {
@@ -189,6 +190,23 @@ impl Surroundings<'_> {
     fn may_grow(&self, shard: GroupId) -> bool {
         let replicas = self.list.configuration(shard).unwrap_or_default();
         self.rooms.decide(&replicas, true) == Growth::Admitted
+    }
+
+    /// Whether a job has filled the keyspace so recently that its scripts may not have run yet.
+    fn has_new_data(&self, keyspace: &Keyspace) -> bool {
+        let is_filling = |task: &Task| match task {
+            Task::Copy { .. } | Task::Convert { .. } => true,
+            Task::Load(load) => {
+                load.into.as_ref().is_none_or(|(_, merge)| merge.mode == MergeMode::Import)
+            }
+            Task::Create { .. } | Task::Replace { .. } | Task::Recover { .. } => false,
+        };
+        self.list.jobs.values().any(|job| {
+            job.keyspaces.first() == Some(&keyspace.name)
+                && job.phase == Phase::Done
+                && is_filling(&job.task)
+                && self.unix_s < job.advanced_s + SPANNING_SCRIPTS_KEPT_S
+        })
     }
 
     fn has_spare_nodes(&self, keyspace: &Keyspace) -> bool {

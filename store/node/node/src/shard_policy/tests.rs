@@ -3,7 +3,7 @@
 use super::{Load, Observation, Proposal, ShardPolicy, Surroundings};
 use crate::declaration::{Change, Data, Declarations, Keyspace};
 use crate::{Room, Rooms};
-use quorate_membership::{ClusterMetadata, Member, MemberCommand};
+use quorate_membership::{ClusterMetadata, Job, Member, MemberCommand, Phase, Task};
 use quorate_types::{GroupId, NodeId, Rng, ShardSet, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -179,6 +179,30 @@ fn a_script_across_the_halves_prevents_splits_for_a_day_even_after_restarts() {
         world.policies.clear();
         world.now = world.now + Duration::from_secs(hours * 3600);
         world.spanning_script_ms = spanning_script_ms;
+        world.run(20);
+        assert_eq!(world.shards().len(), expect);
+    }
+}
+
+#[test]
+fn data_that_a_job_has_brought_does_not_split_for_a_day() {
+    let mut world = World::new(5, (6, 0));
+    let job = Job {
+        task: Task::Convert { from: GroupId(512), declaration: String::new(), leaves_keys: false },
+        keyspaces: vec!["data".to_owned()],
+        user: String::new(),
+        phase: Phase::Done,
+        epoch: 1,
+        runner: 0,
+        hidden: None,
+        progress: Default::default(),
+        started_s: 0,
+        advanced_s: 0,
+    };
+    Arc::make_mut(&mut world.list).jobs.insert(1, job);
+
+    for (hours, expect) in [(24, 1), (2, 2)] {
+        world.now = world.now + Duration::from_secs(hours * 3600);
         world.run(20);
         assert_eq!(world.shards().len(), expect);
     }
