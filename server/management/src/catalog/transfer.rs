@@ -19,9 +19,11 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(45);
 /// The limits of a linearizable keyspace with shards.
 pub const LIMITS_OF_SHARDS: [&str; 3] = [
     "commands that combine whole values, such as RENAME and ZUNIONSTORE, need the same {tag} in keys above 16 MiB",
-    "scripts cannot use commands for all keys, such as KEYS, DBSIZE and FLUSHDB",
+    LIMIT_OF_SCRIPTS,
     "a new leaderboard spans shards, unless its name has a {tag}",
 ];
+const LIMIT_OF_SCRIPTS: &str =
+    "scripts cannot use commands for all keys, such as SCAN, KEYS, DBSIZE and FLUSHDB";
 const LIMITS_WITHOUT_LEADER: [&str; 5] = [
     "all commands that change lists or streams, and all blocking commands",
     "functions, and scripts that write",
@@ -29,8 +31,10 @@ const LIMITS_WITHOUT_LEADER: [&str; 5] = [
     "without local_conditions: writes that depend on what is there, such as APPEND, RENAME, SPOP and ZUNIONSTORE",
     "times to live of fields",
 ];
-const LIMIT_OF_SHARDS_WITHOUT_LEADER: &str =
-    "a transaction, or a command that combines keys, needs the same {tag} in all";
+const LIMITS_OF_SHARDS_WITHOUT_LEADER: [&str; 2] = [
+    "a transaction, or a command that combines keys, needs the same {tag} in all",
+    LIMIT_OF_SCRIPTS,
+];
 const LIMIT_OF_LEADER: &str = "all writes on a node that reaches no majority. Of concurrent values, only the one that reads show is kept";
 
 /// The body of `POST /v1/keyspaces/NAME/convert`.
@@ -102,7 +106,7 @@ fn limits(was: &Keyspace, now: &Keyspace) -> Vec<String> {
     if now.is_sharded() && was.target() != now.target() {
         match now.level.has_leader() {
             true => limits.extend(LIMITS_OF_SHARDS),
-            false => limits.push(LIMIT_OF_SHARDS_WITHOUT_LEADER),
+            false => limits.extend(LIMITS_OF_SHARDS_WITHOUT_LEADER),
         }
     }
     limits.into_iter().map(str::to_owned).collect()
