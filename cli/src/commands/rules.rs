@@ -129,7 +129,7 @@ fn only_commands_that_connect_take_endpoints() {
         false,
         "up, init, serve, etcd, sim, completions, man, demo *, chaos*, analyze *, service relay, service consume, \
          service gateway, keyspace explain, member move, member fork, backup restore-cluster, snapshot status, \
-         snapshot restore",
+         snapshot restore, backup promote",
     );
 }
 
@@ -141,7 +141,7 @@ fn commands_that_can_lose_data_or_change_many_sagas_ask() {
         "kv delete, kv txn, kv compact, kv lease revoke, keyspace alter, keyspace apply, keyspace delete, import, \
          keyspace split, backup enable, backup disable, backup restore, member remove, member replace, member recover, \
          member fork, user delete, role delete, saga definition delete, saga service delete, saga cancel, saga done, saga not-done, saga retry, \
-         saga upgrade, saga pause, saga resume, snapshot save, user disable",
+         saga upgrade, saga pause, saga resume, snapshot save, user disable, backup leave, backup promote",
     );
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "URL", default_value = "valkey://127.0.0.1:6380")]
     follower: String,
     /// Which standby, if the follower has several: the first address that its import sends data to
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "HOST:PORT")]
     standby: Option<String>,
     /// Print JSON instead of text
     #[arg(long)]

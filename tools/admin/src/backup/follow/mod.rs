@@ -70,7 +70,7 @@ pub(crate) struct Args {
     keyspace: String,
     /// Address for replicas. They get all data, so an address that other machines can reach needs a
     /// password and TLS
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:6380")]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6380")]
     listen: SocketAddr,
     /// File with the password that replicas must send. Valkey calls it primaryauth, and Redis
     /// masterauth
