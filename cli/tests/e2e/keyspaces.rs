@@ -275,7 +275,7 @@ fn a_split_asks_before_it_separates_the_keys_of_a_script() {
 
     expect(cluster, 0, 0, "EVAL return(redis.call('scan',0)) 0", "concerns all shards");
     expect(cluster, 0, 0, script, "Integer(2)");
-    wait_for("scripts-span-slots", &["status", "--check", "--json"]);
+    wait_for("fail, because they need all keys", &["status", "--check", "--json"]);
 }
 
 #[test]

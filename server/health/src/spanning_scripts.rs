@@ -40,6 +40,12 @@ impl<'a> SpanningScripts<'a> {
         self.command.is_some()
     }
 
+    /// How many seconds ago a script has used a command for all keys.
+    #[must_use]
+    pub fn command_s_ago(&self) -> Option<u64> {
+        self.command.map(|command| self.unix_s.saturating_sub(command.unix_s))
+    }
+
     /// How many seconds ago such a script has run across shards, if the newest one has.
     #[must_use]
     pub fn separated_s_ago(&self) -> Option<u64> {

@@ -117,7 +117,11 @@ fn spanning_scripts(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Fi
         shard.newest.replica.as_ref().is_some_and(|replica| replica.len_bytes > max)
     });
 
-    let problem = if scripts.separated_s_ago().is_some_and(|ago_s| ago_s < SEPARATED_SHOWN_S) {
+    let is_shown = |ago_s: Option<u64>| ago_s.is_some_and(|ago_s| ago_s < SEPARATED_SHOWN_S);
+    let is_failing = keyspace.shards.len() > 1 && is_shown(scripts.command_s_ago());
+    let problem = if is_failing {
+        format!("Scripts in {name} fail, because they need all keys in one shard.")
+    } else if is_shown(scripts.separated_s_ago()) {
         format!("Scripts in {name} use keys of several shards, which makes them slow.")
     } else if declaration.splits_by_itself() && !large.is_empty() {
         let part = keyspace.part(&large);
@@ -125,11 +129,16 @@ fn spanning_scripts(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Fi
     } else {
         return None;
     };
+
     let finding =
-        Finding::new(Kind::ScriptsSpanSlots, Severity::Note, problem).impact(scripts.effect()).fix(
-            "quorate status --check",
-            "as root: shows the keys: give them the same {tag}, or a keyspace of their own",
-        );
+        Finding::new(Kind::ScriptsSpanSlots, Severity::Note, problem).impact(scripts.effect());
+    let finding = if keyspace.shards.len() > 1 {
+        let plan = format!("quorate keyspace alter {name} --shards 1 --dry-run");
+        finding.fix(plan, "shows how all keys go back into one shard")
+    } else {
+        let size = format!("quorate keyspace show {name}");
+        finding.fix(size, "shows its size: it can stay one shard while it fits into a node")
+    };
     Some(Finding { key: scripts.keys(), ..finding })
 }
 

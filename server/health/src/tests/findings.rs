@@ -242,6 +242,8 @@ const CASES: &[Case] = &[
     ),
     (|world| run_across_shards(world, 10), "note scripts-span-slots players"),
     (|world| run_across_shards(world, 600), ""),
+    (|world| scan_in_script(world, 10), "note scripts-span-slots players"),
+    (|world| scan_in_script(world, 600), ""),
     (
         |world| world.shards(1, 4).for_each(|shard| shard.is_overloaded = true),
         "note hot-shard players",
@@ -405,6 +407,13 @@ fn run_across_shards(world: &mut World, ago_s: u64) {
         is_separated: true,
         ..Default::default()
     };
+    world.replica(1, 1).spanning_script = Some(script);
+}
+
+fn scan_in_script(world: &mut World, ago_s: u64) {
+    let unix_s = NOW_S - ago_s;
+    let command = Some(crate::status::RecentCommand { name: "SCAN".to_owned(), unix_s });
+    let script = crate::status::RecentScript { unix_s, command, ..Default::default() };
     world.replica(1, 1).spanning_script = Some(script);
 }
 

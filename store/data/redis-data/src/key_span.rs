@@ -76,6 +76,9 @@ impl KeySpan {
             return None;
         }
 
+        // Keys with different tags are apart on purpose. A tag in their prefix would put all of
+        // them into one slot, so they get no such advice.
+        let common = if common.contains(&b'{') { &[] } else { common };
         let common = &common[..common.len().min(PREFIX_LEN_MAX_BYTES)];
         let len = common.iter().rposition(|byte| SEPARATORS.contains(byte)).map_or(0, |at| at + 1);
         let mut prefix = [0; PREFIX_LEN_MAX_BYTES];

@@ -435,7 +435,8 @@ fn a_script_is_noted_if_splits_can_separate_its_keys() {
         (&whole, GET, &["1", "q:c", "q:b"], Some(("q:", None))),
         (&lower_half, GET, &["1", "q:c", "q:b"], Some(("q:", None))),
         (&whole, "return redis.call('SCAN', 0)", &["0"], Some(("", Some("scan")))),
-        (&lower_half, "return redis.call('SCAN', 0)", &["0"], None),
+        (&lower_half, "return redis.call('SCAN', 0)", &["0"], Some(("", Some("scan")))),
+        (&whole, GET, &["1", "cart:{1}", "cart:{2}"], Some(("", None))),
     ] {
         let mut dataset = Dataset::new(1);
         dataset.record();

@@ -366,6 +366,11 @@ impl Commands {
         if command.leaves_database() {
             return other_database();
         }
+
+        // Also if it is refused: the application may hide that error, so health must show it.
+        if command.first_key().is_none() {
+            self.span.add_all(spec.name);
+        }
         if let Some(refusal) =
             all_shards(self.dataset.scope(), &command).or_else(|| self.lacks_keys(&command))
         {
@@ -373,9 +378,6 @@ impl Commands {
         }
 
         command.keys().for_each(|key| self.span.add(key));
-        if command.first_key().is_none() {
-            self.span.add_all(spec.name);
-        }
 
         if let Some(resource_limit) = self.rules.resource_limit.filter(|_| spec.may_take_memory()) {
             return resource_limit.refusal();
