@@ -1,7 +1,7 @@
 //! All commands of `cargo xtask`.
 
 use crate::interop::{self, BENCH, COMPAT, GAMEDAY, TRIAL};
-use crate::{ci, deny, fuzz, release, sim, site, steps, tidy};
+use crate::{ci, deny, fuzz, release, results, sim, site, steps, tidy};
 use std::path::Path;
 
 struct Command {
@@ -11,7 +11,7 @@ struct Command {
 }
 
 /// In the order of `cargo xtask help`.
-const COMMANDS: [Command; 12] = [
+const COMMANDS: [Command; 13] = [
     Command {
         name: "ci",
         about: "run all checks for a change, without changing files; `--full` adds the slow ones",
@@ -66,6 +66,11 @@ const COMMANDS: [Command; 12] = [
         name: "fuzz",
         about: "search for inputs that break a parser, five minutes for each target; needs a C++ compiler",
         run: fuzz::run,
+    },
+    Command {
+        name: "record",
+        about: "run a test, and add its result to the page of test results: `\"WHAT IT TESTS\" COMMAND...`",
+        run: results::run,
     },
     Command {
         name: "release",

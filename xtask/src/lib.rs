@@ -13,6 +13,7 @@ pub mod interop;
 pub mod packages;
 mod profile_guided;
 mod release;
+mod results;
 pub mod sim;
 mod site;
 mod source;

@@ -86,8 +86,13 @@ pub fn cargo_command<S: AsRef<OsStr>>(
 ) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(dir).args(arguments).envs(environment.iter().copied());
-    // `cargo run` has described this program in variables. The build script of `ring` watches them,
-    // so cargo would rebuild it and everything above it.
+    without_package(&mut command);
+    command
+}
+
+/// Removes the variables in which `cargo run` has described this program. The build script of
+/// `ring` watches them, so cargo would rebuild it and everything above it.
+pub fn without_package(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

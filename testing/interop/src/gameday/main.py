@@ -233,6 +233,8 @@ def main():
 
     results = play_each(arguments)
     print_matrix(results)
+    # `cargo xtask record` reads it.
+    Path("pairs.tsv").write_text("".join(f"{pair}\t{results.get(pair, '-')}\n" for pair in PAIRS))
     return any(result.isupper() for result in results.values())
 
 
