@@ -143,6 +143,10 @@ impl Registers {
     }
 
     pub fn set_cache_limit(&mut self, len_bytes: usize) {
+        // The table of times was sized for the earlier limit, and could fill a small quota.
+        if len_bytes < self.cache_max_bytes {
+            self.forget_direct_writes();
+        }
         self.cache_max_bytes = len_bytes;
     }
 
