@@ -59,8 +59,10 @@ impl Sessions {
     /// The token of a client, if the clients of this keyspace use tokens.
     #[must_use]
     pub fn token(&self, client: u64, keyspace: GroupId, env: &Environment) -> Option<SeenUpdates> {
-        durability_seen(keyspace, env)?;
-        Some(self.tokens.get(&(client, keyspace)).cloned().unwrap_or_default())
+        // A client knows nothing of conversions. So it keeps its token for a replaced keyspace,
+        // which a node that is cut off can still serve.
+        let held = self.tokens.get(&(client, keyspace)).cloned();
+        held.or_else(|| durability_seen(keyspace, env).map(|_| SeenUpdates::default()))
     }
 
     /// A client gets a response with this token. Its shards have `shown` these updates.
