@@ -61,14 +61,12 @@ pub struct Moment {
     pub term: Term,
     /// The wall clock of `node` at that moment; 0 if it was not known.
     pub unix: UnixMs,
-    /// How far that clock was ahead of the common time.
-    pub skew_ms: i64,
     pub node: NodeId,
 }
 
 impl Moment {
     pub const NONE: Moment =
-        Moment { at: UnixMs(0), term: Term(0), unix: UnixMs(0), skew_ms: 0, node: NodeId(0) };
+        Moment { at: UnixMs(0), term: Term(0), unix: UnixMs(0), node: NodeId(0) };
 }
 
 #[derive(Debug)]
@@ -254,8 +252,7 @@ impl ReplicatedClock {
     /// The current time, also while the stored one is in use.
     pub fn present(&self, now: Time) -> Moment {
         let unix = self.unix(now).unwrap_or(UnixMs(0));
-        let skew_ms = self.skew_ms.unwrap_or(0);
-        Moment { at: self.now(now), term: self.term, unix, skew_ms, node: self.me }
+        Moment { at: self.now(now), term: self.term, unix, node: self.me }
     }
 
     /// When [`ReplicatedClock::now`] will be later than `at`, in this node's time.
@@ -275,7 +272,7 @@ mod tests {
 
     const ME: NodeId = NodeId(1);
     const STOPPED: Moment =
-        Moment { at: UnixMs(1_000), term: Term(1), unix: UnixMs(5_000), skew_ms: 0, node: ME };
+        Moment { at: UnixMs(1_000), term: Term(1), unix: UnixMs(5_000), node: ME };
 
     fn at(ms: u64) -> Time {
         Time::from_millis(ms)
@@ -308,12 +305,11 @@ mod tests {
         assert!(!clock.awaits_common_time());
         clock.lead(at(8), Term(1));
         assert_eq!((clock.now(at(9)), clock.wall_clock_ahead_ms()), (UnixMs(5_009), 0));
-        assert_eq!(clock.moment(at(9)).skew_ms, 120_000);
     }
 
     #[test]
     fn a_wrong_clock_measures_only_the_time_since_the_stop() {
-        let stopped = Moment { unix: UnixMs(121_000), skew_ms: 120_000, ..STOPPED };
+        let stopped = Moment { unix: UnixMs(121_000), ..STOPPED };
         for common in [None, Some(UnixMs(61_000))] {
             let mut clock = ReplicatedClock::new(ME, stopped);
             clock.set_wall_clock(at(7), WallTime { own: UnixMs(181_000), common });
@@ -382,13 +378,7 @@ mod tests {
         clock.lead(at(8), Term(9));
         assert_eq!(
             clock.moment(at(8)),
-            Moment {
-                at: UnixMs(60_901),
-                term: Term(9),
-                unix: UnixMs(65_001),
-                skew_ms: 0,
-                node: ME
-            }
+            Moment { at: UnixMs(60_901), term: Term(9), unix: UnixMs(65_001), node: ME }
         );
     }
 

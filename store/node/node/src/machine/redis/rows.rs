@@ -191,6 +191,9 @@ pub(super) struct Position {
     /// The last valid entry with effects.
     pub last: EntrySequence,
     pub moment: Moment,
+    /// How far the common time was ahead of the time of `last`, by the leader that made it. This
+    /// node's own view would not do: after a start, it may know only its own clock.
+    pub ahead_ms: i64,
     pub causes: Causes,
     /// The split that has created this shard, if one has, and its own.
     pub splits: Vec<Split>,
@@ -207,6 +210,7 @@ impl Position {
             at,
             last: EntrySequence::default(),
             moment: Moment::NONE,
+            ahead_ms: 0,
             causes: Causes::default(),
             splits: Vec::new(),
             fence: 0,
@@ -247,7 +251,7 @@ impl Position {
         }
         row.put_signed(moment.at.0);
         row.put_signed(moment.unix.0);
-        row.put_signed(moment.skew_ms);
+        row.put_signed(self.ahead_ms);
         moment.term.encode(&mut row);
         moment.node.encode(&mut row);
         self.causes.encode(&mut row);
@@ -264,14 +268,15 @@ impl Position {
         let last = EntrySequence { epoch: row.varint()?, number: row.varint()? };
         let at = UnixMs(row.signed()?);
         let unix = UnixMs(row.signed()?);
-        let moment =
-            Moment { at, unix, skew_ms: row.signed()?, term: row.read()?, node: row.read()? };
+        let ahead_ms = row.signed()?;
+        let moment = Moment { at, unix, term: row.read()?, node: row.read()? };
         let (causes, splits, fence) = row.read()?;
         let configuration = kept_configuration(&row.rest()).unwrap_or_default();
         Ok(Position {
             at: SnapshotMeta { index, term, configuration },
             last,
             moment,
+            ahead_ms,
             causes,
             splits,
             fence,
@@ -289,13 +294,12 @@ pub fn is_deleted(tables: &dyn Read) -> Result<bool, TableError> {
 }
 
 /// How far the common time of the members was ahead of the time that commands were executed with,
-/// when these rows were written. Exported expiry times need this correction.
+/// at the last entry that these rows contain. Exported expiry times need this correction.
 ///
 /// # Errors
 /// [`TableError`] if the rows cannot be read or are damaged.
 pub fn wall_clock_ahead_ms(tables: &dyn Read) -> Result<i64, TableError> {
-    let Moment { at, unix, skew_ms, .. } = Position::read(tables)?.moment;
-    Ok(if unix.0 == 0 { 0 } else { unix.0.saturating_sub(skew_ms).saturating_sub(at.0) })
+    Ok(Position::read(tables)?.ahead_ms)
 }
 
 /// The last valid entry that these rows contain, and the causes of all of them.

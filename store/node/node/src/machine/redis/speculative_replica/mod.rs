@@ -120,6 +120,8 @@ pub(crate) struct SpeculativeReplica {
     dataset: Dataset,
     rng: Rng,
     clock: ReplicatedClock,
+    /// As [`Position::ahead_ms`].
+    logged_ahead_ms: i64,
     rows: Rows,
 
     // The log.
@@ -156,7 +158,7 @@ impl SpeculativeReplica {
         position: Position,
         options: RedisOptions,
     ) -> Result<SpeculativeReplica, TableError> {
-        let Position { at, last, moment, causes, splits, fence, is_deleted } = position;
+        let Position { at, last, moment, ahead_ms, causes, splits, fence, is_deleted } = position;
         let RedisOptions { me, group, databases, hash_seed, keyspace, sole_leader, range_end, rng } =
             options;
         let dataset = Dataset::load_with_seed(tables, databases, hash_seed)?;
@@ -169,6 +171,7 @@ impl SpeculativeReplica {
             cache: CacheLimit::default(),
             leadership: Leadership::new(at.index, at.term, sole_leader),
             clock: ReplicatedClock::new(me, moment),
+            logged_ahead_ms: ahead_ms,
             sweep_at: None,
             queue: RequestQueue::default(),
             responses: Responses::default(),
@@ -426,8 +429,12 @@ impl SpeculativeReplica {
         if let EntryKind::Fence(version) = kind {
             self.fence.raise(version);
         }
+        let is_valid = sequence.follows(self.in_flight.last());
+        if is_valid {
+            self.logged_ahead_ms = stamp.ahead_ms;
+        }
         if let EntryKind::Split(child) = kind
-            && sequence.follows(self.in_flight.last())
+            && is_valid
         {
             let parent = self.group.number();
             let at_ms = at.0.saturating_add(stamp.ahead_ms);
@@ -555,7 +562,7 @@ impl SpeculativeReplica {
         position: Position,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), TableError> {
-        let Position { at, last, moment, causes, splits, fence, is_deleted } = position;
+        let Position { at, last, moment, ahead_ms, causes, splits, fence, is_deleted } = position;
         assert!(!self.leads(), "a leader receives no snapshots");
 
         let databases = self.dataset.databases();
@@ -574,6 +581,7 @@ impl SpeculativeReplica {
         self.dataset.set_memory_meter(meter);
 
         self.clock.follow(now, moment.at, moment.term);
+        self.logged_ahead_ms = ahead_ms;
         self.leadership.apply(at.index, at.term);
         self.rows = Rows::new(is_deleted);
         self.range.on_snapshot(splits);

@@ -183,6 +183,7 @@ impl SpeculativeReplica {
             at,
             last,
             moment,
+            ahead_ms: self.logged_ahead_ms,
             causes: self.entries.logged_causes().clone(),
             splits: self.range.splits().to_vec(),
             fence: self.fence.version(),
