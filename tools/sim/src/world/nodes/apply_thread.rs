@@ -27,8 +27,8 @@ use std::sync::Arc;
 const REPORT_MAX_NS: u64 = 300_000;
 /// Maximum time until tables are durable.
 const PERSIST_MAX_NS: u64 = 30 * MS;
-/// Beyond this many jobs, the acknowledgments of watchers take no time. There is one for each
-/// message, so they would overload a machine that needs as long for each as for a batch of entries.
+/// Beyond this many jobs, single messages take no time: acknowledgments of watchers, Redis requests
+/// and votes. They would overload a machine that needs as long for each as for a batch of entries.
 const BACKLOG_LEN: usize = 8;
 /// Unused snapshots are dropped 1 time in this many.
 const FORGET_CHANCE: u64 = 8;
@@ -175,8 +175,9 @@ impl ApplyThread {
             return;
         }
         self.is_working = true;
-        let is_free =
-            self.jobs.len() > BACKLOG_LEN && matches!(self.jobs[0], MachineInput::Consumed { .. });
+        let is_message =
+            matches!(self.jobs[0], MachineInput::Consumed { .. } | MachineInput::Redis { .. });
+        let is_free = is_message && self.jobs.len() > BACKLOG_LEN;
         let max = if is_free { 0 } else { env.scenario.settings.apply_max_us };
         let delay = 1000 * env.timeline.decide(Topic::MachineJob, self.owner.node).below(max + 1);
         env.timeline.schedule_local(self.owner, delay, Local::MachineDone { group: self.group });
