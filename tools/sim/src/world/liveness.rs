@@ -133,7 +133,21 @@ impl<'a> LivenessCheck<'a> {
         // Watchers read the remaining messages, and all nodes learn what is committed.
         self.wait(self.settling_ns);
         self.wait_after_last_update(replicas_settling_ns);
+        self.await_handover();
         self.check_final_state(&core);
+    }
+
+    /// A healed cluster still moves leaders to balance them. A shard has none for a moment then, so
+    /// the run waits for the end of a handover.
+    fn await_handover(&mut self) {
+        const REPEATS_MAX: usize = 3;
+        for _ in 0..REPEATS_MAX {
+            if self.world.handed_over_at.is_none_or(|at| at.0 + self.settling_ns <= self.until.0) {
+                return;
+            }
+            reach!("sim: a run waited for a handover at its end");
+            self.wait(self.settling_ns);
+        }
     }
 
     fn wait(&mut self, for_ns: u64) {

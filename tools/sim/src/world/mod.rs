@@ -69,6 +69,8 @@ pub struct World {
     recovery: operations::recovery::Progress,
     healing: healing::Healing,
     healed_at: Option<Time>,
+    /// When a leader last asked another member to take over.
+    handed_over_at: Option<Time>,
     counts: Counts,
 }
 
@@ -92,6 +94,7 @@ impl World {
             recovery: operations::recovery::Progress::default(),
             healing: healing::Healing::default(),
             healed_at: None,
+            handed_over_at: None,
             counts: Counts::default(),
             env,
         };

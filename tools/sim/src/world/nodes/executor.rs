@@ -12,7 +12,7 @@ use crate::world::nodes::apply_thread::installs_snapshot;
 use crate::world::operations::control::FIRST_CALL;
 use crate::world::operations::restores::FIRST_CONFIRMATION;
 use crate::world::{Event, Local, MS, World, coverage_points};
-use quorate_consensus::raft::Role;
+use quorate_consensus::raft::{Body, Message, Role};
 use quorate_control::Outcome;
 use quorate_control::monitor::Monitor;
 use quorate_membership::Access;
@@ -541,6 +541,10 @@ impl World {
     ) {
         let local = self.hosts[&to].clock.local(self.env.now());
         let sent_at = Time(local.0.saturating_sub(self.env.now().since(sent_at).as_nanos() as u64));
+        if matches!(message, PeerMessage::Raft(Message { body: Body::TimeoutNow, .. })) {
+            self.handed_over_at = Some(self.env.now());
+        }
+
         match message {
             message if Monitor::handles(&message) => {
                 self.send_to_monitor(to, from, sent_at, message);
