@@ -17,7 +17,7 @@ use std::ops::RangeInclusive;
 layout! {
     enum MemberCommand: "member command" {
         59 = Report { shards },
-        58 = Rebalance,
+        58 = Rebalance { silent },
         61 = Add { member },
         62 = Remove { id },
         63 = Update { id, peer_urls },
@@ -179,7 +179,7 @@ mod tests {
             &MemberCommand::Report { shards: [(GroupId(5), usage)].into() },
             &[&[59, 1, 5, 9, 70, 1, 3, 1]],
         );
-        check(&MemberCommand::Rebalance, &[&[58]]);
+        check(&MemberCommand::Rebalance { silent: [NodeId(3)].into() }, &[&[58, 1, 3]]);
         let member = Member { region: "eu".to_owned(), weight: 2, ..member };
         let place = [2, b'e', b'u', 2];
         check(&MemberCommand::Publish { member }, &[&[65], &encoded[..10], &place, &[0]]);

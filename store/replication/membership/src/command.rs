@@ -45,8 +45,9 @@ pub enum MemberCommand {
     SplitCompleted { child: GroupId },
     /// Records what the shards of one leader need. Nothing moves.
     Report { shards: BTreeMap<GroupId, Usage> },
-    /// Moves replicas and leaders, to even out the reported bytes and load.
-    Rebalance,
+    /// Moves replicas and leaders, to even out the reported bytes and load. The `silent` members
+    /// get nothing, and the replicas of their shards stay where they are.
+    Rebalance { silent: BTreeSet<NodeId> },
     /// Adds a member. Its name and client URLs are not known yet.
     Add { member: Member },
     /// Removes a member for good: its id is never accepted again.
@@ -203,7 +204,7 @@ impl MemberCommand {
             | MemberCommand::JobProgress { .. }
             | MemberCommand::Backup(_)
             | MemberCommand::Report { .. }
-            | MemberCommand::Rebalance
+            | MemberCommand::Rebalance { .. }
             | MemberCommand::Arrived { .. }
             | MemberCommand::SplitCompleted { .. }
             | MemberCommand::Remove { .. }

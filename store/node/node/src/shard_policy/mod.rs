@@ -64,7 +64,9 @@ pub struct ShardPolicy {
     next_report_at: Time,
     /// The last list that this node has seen as its leader.
     list: Arc<ClusterMetadata>,
-    /// The first and the last change of the list since it was known to be balanced.
+    /// The members that did not respond then.
+    silent: BTreeSet<NodeId>,
+    /// The first and the last change of both since the list was known to be balanced.
     changed_at: Option<(Time, Time)>,
 }
 
@@ -151,32 +153,33 @@ impl ShardPolicy {
             // After a split, it would overwrite the size of a half.
             proposals.insert(0, Proposal::Members(MemberCommand::Report { shards: news }));
         }
-        if self.should_move(now, cluster) {
-            proposals.push(Proposal::Members(MemberCommand::Rebalance));
-        }
+        proposals.extend(self.rebalance(now, cluster).map(Proposal::Members));
         proposals
     }
 
-    fn should_move(&mut self, now: Time, cluster: &Surroundings<'_>) -> bool {
+    /// The command that moves shards, if moves are due and would help.
+    fn rebalance(&mut self, now: Time, cluster: &Surroundings<'_>) -> Option<MemberCommand> {
         let list = cluster.list;
         if !cluster.leads_list || list.usage.is_empty() {
-            (self.list, self.changed_at) = Default::default();
-            return false;
+            (self.list, self.silent, self.changed_at) = Default::default();
+            return None;
         }
-        if std::mem::replace(&mut self.list, list.clone()) != *list {
+
+        // The shards of a dead member have left it already.
+        let silent = &cluster.silent - &list.dead;
+        if self.list != *list || self.silent != silent {
             self.changed_at = Some((self.changed_at.map_or(now, |(first, _)| first), now));
         }
-        let is_due =
-            |(first, last): (Time, Time)| now >= (last + SETTLED).min(first + MOVE_DELAY_MAX);
-        // A shard that moves to a silent member would lose a replica.
-        let is_risky = cluster.holders().any(|id| cluster.silent.contains(&id));
-        if is_risky || !self.changed_at.is_some_and(is_due) {
-            return false;
+        (self.list, self.silent) = (list.clone(), silent.clone());
+
+        let (first, last) = self.changed_at?;
+        if now < (last + SETTLED).min(first + MOVE_DELAY_MAX) {
+            return None;
         }
-        let moves =
-            list.apply(&MemberCommand::Rebalance).is_ok_and(|after| after.groups != list.groups);
+        let command = MemberCommand::Rebalance { silent };
+        let moves = list.apply(&command).is_ok_and(|after| after.groups != list.groups);
         self.changed_at = moves.then_some((now, now));
-        moves
+        moves.then_some(command)
     }
 }
 

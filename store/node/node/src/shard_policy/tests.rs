@@ -157,9 +157,28 @@ fn splits_and_moves_wait_while_they_could_harm() {
         world.list.usage.values().map(|half| half.len_bytes >> 20).collect::<Vec<_>>(),
         [768; 2]
     );
-    assert_eq!((world.run(100), world.list.shards_placed_on(empty).count()), (0, 0));
+    // Only a leader moves, to another replica.
+    assert_eq!((world.run(100), world.list.shards_placed_on(empty).count()), (1, 0));
     world.silent.clear();
     assert_eq!((world.run(100), world.list.shards_placed_on(empty).count()), (1, 1));
+}
+
+#[test]
+fn a_new_member_gets_shards_while_another_one_is_silent() {
+    let mut world = World::new(5, (24, 0));
+    world.run(300);
+    let on = |world: &World, id| world.list.shards_placed_on(NodeId(id)).collect::<Vec<_>>();
+    let placements = |world: &World| {
+        let nodes = |group| world.list.placement(group).unwrap().nodes.clone();
+        on(world, 5).into_iter().map(nodes).collect::<Vec<_>>()
+    };
+    let before = placements(&world);
+
+    world.silent = [NodeId(5)].into();
+    world.apply(&MemberCommand::Add { member: member(6) });
+    world.run(100);
+    assert!(!on(&world, 6).is_empty());
+    assert_eq!(placements(&world), before, "its shards keep all their replicas");
 }
 
 #[test]

@@ -44,10 +44,22 @@ pub(crate) enum Role {
 
 /// What may move.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Movable {
+pub(crate) enum Movable<'a> {
     /// Only what the same log entry has placed. This costs nothing.
     New,
-    All,
+    /// Everything that does not involve these members. A move would wait for a silent receiver. A
+    /// shard with a silent replica must keep those that respond.
+    Except { silent: &'a BTreeSet<NodeId> },
+}
+
+impl Movable<'_> {
+    /// Whether a group that is on these `nodes` may move to another one.
+    fn permits(self, is_new: bool, nodes: &BTreeSet<NodeId>, to: NodeId) -> bool {
+        match self {
+            Movable::New => is_new,
+            Movable::Except { silent } => !silent.contains(&to) && silent.is_disjoint(nodes),
+        }
+    }
 }
 
 struct Holder<'a> {
@@ -84,7 +96,7 @@ impl ClusterMetadata {
         candidates: &[Candidate],
         placed: &mut [(GroupId, BTreeSet<NodeId>)],
         role: Role,
-        movable: Movable,
+        movable: Movable<'_>,
         can_hold: &dyn Fn(GroupId, NodeId) -> bool,
     ) {
         let mut holders = BTreeMap::new();
@@ -127,7 +139,7 @@ impl ClusterMetadata {
                 };
                 for to in alive
                     .iter()
-                    .filter(|to| (is_new || movable == Movable::All) && !nodes.contains(to))
+                    .filter(|to| movable.permits(is_new, nodes, **to) && !nodes.contains(to))
                     .filter(|to| !self.full.contains(to))
                 {
                     let gain = holders[&from].gain(&holders[to], *cost, role);
@@ -227,7 +239,7 @@ mod tests {
 
     fn settle(mut list: ClusterMetadata) -> ClusterMetadata {
         for _ in 0..8 {
-            let next = list.apply(&MemberCommand::Rebalance).unwrap();
+            let next = list.apply(&MemberCommand::Rebalance { silent: [].into() }).unwrap();
             if std::mem::replace(&mut list, next) == list {
                 return list;
             }

@@ -170,7 +170,7 @@ mod tests {
             entry.is_placeable = is_placeable;
             entry.leader_region = Some("r7".to_owned());
             assert!(
-                list.apply(&MemberCommand::Rebalance)
+                list.apply(&MemberCommand::Rebalance { silent: [].into() })
                     .unwrap()
                     .configuration(PLACEABLE)
                     .unwrap()

@@ -78,7 +78,7 @@ impl ClusterMetadata {
         self.move_groups(Movable::New);
     }
 
-    pub(crate) fn move_groups(&mut self, movable: Movable) {
+    pub(crate) fn move_groups(&mut self, movable: Movable<'_>) {
         let placed = self.groups.iter().filter_map(|(group, initial)| {
             let placement = initial.placement.clone()?;
             Some((*group, placement.replication_factor, Some(placement)))
@@ -100,7 +100,7 @@ impl ClusterMetadata {
         &self,
         candidates: &[Candidate],
         groups: Vec<(GroupId, u8, Option<GroupPlacement>)>,
-        movable: Movable,
+        movable: Movable<'_>,
     ) -> Vec<(GroupId, GroupPlacement)> {
         let replication_factor: BTreeMap<GroupId, u8> = groups
             .iter()

@@ -201,7 +201,7 @@ pub(crate) mod tests {
                 let (parent, _) = entry.pending_split(id).unwrap();
                 list = list.apply(&put(&list, id, entry)).unwrap();
                 list = list.apply(&MemberCommand::SplitCompleted { child }).unwrap();
-                list = list.apply(&MemberCommand::Rebalance).unwrap();
+                list = list.apply(&MemberCommand::Rebalance { silent: [].into() }).unwrap();
                 let leader = |list: &ClusterMetadata, group| list.placement(group).unwrap().leader;
                 let case = format!("{nodes} nodes, shard {at}, measured: {is_measured}");
                 assert_eq!(leader(&list, parent), leader(&before, parent), "{case}");

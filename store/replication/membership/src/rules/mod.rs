@@ -86,7 +86,7 @@ impl ClusterMetadata {
                 list.record_usage(shards);
                 return Ok(list);
             }
-            MemberCommand::Rebalance => list.move_groups(Movable::All),
+            MemberCommand::Rebalance { silent } => list.move_groups(Movable::Except { silent }),
             MemberCommand::Add { member } => list.add(member)?,
             MemberCommand::Remove { id } => list.remove(*id)?,
             MemberCommand::Retire { id } => list.retire(*id)?,
