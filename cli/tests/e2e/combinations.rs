@@ -5,7 +5,7 @@ use crate::harness::process::{run, start, survey, wait_until};
 use crate::harness::redis::Redis;
 use crate::transfers::redis_files::{redis, send_request};
 use quorate_redis_oracle::Server;
-use quorate_resp::Protocol;
+use quorate_resp::{Protocol, Reply};
 
 fn transaction(client: &mut Redis, line: &str) -> String {
     client.check("MULTI", "OK");
@@ -210,4 +210,56 @@ fn peers_get_tls_and_a_secret_node_by_node() {
     cluster[1].spawn();
     wait_until("the node is refused", || cluster[1].log().contains("different secrets"));
     refusal(&cluster, "kv put a 2 --timeout 2s");
+}
+
+#[test]
+fn a_removed_node_refuses_a_session_that_has_seen_a_conversion() {
+    let cluster = Cluster::start(&steady().cuttable_links());
+    cluster.run("keyspace create carts --level causal --data redis --writes 1");
+    let mut at_removed = Redis::open(&cluster, 2, "KEYSPACE carts");
+    at_removed.until("SET cart old", "OK");
+    Redis::open(&cluster, 0, "KEYSPACE carts").until("GET cart", "old");
+
+    cluster.isolate(2);
+    cluster[0].run(&format!("member remove {} --accept-lost-data --yes", cluster[2].name));
+    cluster[0].run("keyspace alter carts --level linearizable --unset writes --shards 2 --yes");
+    let mut writer = Redis::open(&cluster, 0, "KEYSPACE carts");
+    writer.until("SET cart new", "OK");
+    let resume = resume_after_leaving(&mut writer);
+
+    at_removed.check("GET cart", "old");
+    at_removed.check(&resume, "OK");
+    at_removed.check("GET cart", "Error");
+    let mut at_member = Redis::open(&cluster, 1, &resume);
+    at_member.check("KEYSPACE carts", "OK");
+    at_member.check("GET cart", "new");
+}
+
+#[test]
+fn a_token_covers_the_keyspaces_that_a_connection_has_left() {
+    let cluster = Cluster::start(&steady().cuttable_links());
+    for level in ["causal", "sequential"] {
+        cluster.run(&format!("keyspace create {level} --level {level} --data redis"));
+    }
+    let mut sessions = ["causal", "sequential"].map(|level| {
+        let choose = format!("KEYSPACE {level}");
+        let [mut writer, mut reader] = [0, 2].map(|at| Redis::open(&cluster, at, &choose));
+        writer.until("SET cart old", "OK");
+        reader.until("GET cart", "old");
+        (writer, reader)
+    });
+
+    cluster.isolate(2);
+    for (writer, reader) in &mut sessions {
+        writer.until("SET cart new", "OK");
+        reader.check(&resume_after_leaving(writer), "OK");
+        reader.check("GET cart", "Error");
+    }
+}
+
+/// Lets a connection choose another keyspace. Returns the command that continues its session.
+fn resume_after_leaving(client: &mut Redis) -> String {
+    client.until("KEYSPACE redis", "OK");
+    let Reply::Bulk(token) = client.reply("SESSION") else { panic!("a token is a string") };
+    format!("SESSION {}", str::from_utf8(&token).unwrap())
 }

@@ -8,12 +8,13 @@
 //! ```text
 //! base64url( cluster varint | count, (keyspace id | kind u8 | seen)* | crc32c of all before u32 LE )
 //! seen  =  position varint, if the kind is 1   or   count, (shard | version vector)*, if it is 2
+//!          or   the id of the keyspace that has replaced it, if it is 3
 //! ```
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use http::HeaderValue;
-use quorate_driver::SeenUpdates;
+use quorate_driver::{SeenConversions, SeenUpdates};
 use quorate_node::declaration::MAX_KEYSPACES;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::{Bytes, ClusterId, GroupId, LogIndex};
@@ -24,6 +25,7 @@ pub const HEADER: &str = "quorate-session";
 
 const POSITION: u8 = 1;
 const UPDATES: u8 = 2;
+const CONVERSION: u8 = 3;
 const CHECKSUM_LEN_BYTES: usize = 4;
 /// A longer token is refused before it is decoded.
 const TOKEN_LEN_MAX_BYTES: usize = 64 << 10;
@@ -52,6 +54,7 @@ pub struct Seen {
     positions: BTreeMap<GroupId, LogIndex>,
     /// For keyspaces without a leader.
     updates: BTreeMap<GroupId, SeenUpdates>,
+    pub(crate) conversions: SeenConversions,
 }
 
 impl Seen {
@@ -80,7 +83,8 @@ impl Seen {
         let cluster = reader.varint()?;
         let count = reader.count()?;
         let mut seen = Seen::default();
-        if count > MAX_KEYSPACES {
+        // A converted keyspace has two entries.
+        if count > 2 * MAX_KEYSPACES {
             return Err(malformed);
         }
         for _ in 0..count {
@@ -94,6 +98,7 @@ impl Seen {
                     };
                     seen.updates.insert(id, reader.list(shard)?.into_iter().collect());
                 }
+                CONVERSION => seen.conversions.note(id, reader.read()?),
                 _ => return Err(malformed),
             }
         }
@@ -105,7 +110,9 @@ impl Seen {
     pub fn token(&self, cluster: ClusterId) -> HeaderValue {
         let mut bytes = Vec::new();
         bytes.put_varint(cluster.0);
-        bytes.put_varint((self.positions.len() + self.updates.len()) as u64);
+        let count = self.positions.len() + self.updates.len() + self.conversions.iter().len();
+        bytes.put_varint(count as u64);
+
         for (id, position) in &self.positions {
             id.encode(&mut bytes);
             bytes.put_u8(POSITION);
@@ -120,6 +127,12 @@ impl Seen {
                 version.encode(&mut bytes);
             }
         }
+        for (lineage, id) in self.conversions.iter() {
+            lineage.encode(&mut bytes);
+            bytes.put_u8(CONVERSION);
+            id.encode(&mut bytes);
+        }
+
         let checksum = crc32c::crc32c(&bytes);
         bytes.extend_from_slice(&checksum.to_le_bytes());
         HeaderValue::try_from(BASE64.encode(bytes))
@@ -200,6 +213,7 @@ mod tests {
             quorate_types::GroupId(512),
             &[(0, version.clone()), (31, version)].into_iter().collect(),
         );
+        seen.conversions.note(quorate_types::GroupId(768), quorate_types::GroupId(1024));
         seen
     }
 

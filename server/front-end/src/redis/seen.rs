@@ -10,7 +10,7 @@ use crate::metadata::session::{self, Seen};
 use quorate_driver::{
     Handle, Keyspace, RedisOptions, RequestFailure, SeenUpdates, SessionPosition, ShardPositions,
 };
-use quorate_node::declaration::Level;
+use quorate_node::declaration::{self, Level};
 use quorate_types::{GroupId, LogIndex};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,9 +26,9 @@ pub(super) struct SeenKeyspaces {
     updates: BTreeMap<usize, SeenUpdates>,
     has_token: bool,
     /// The keyspaces without a leader that the session has used before that.
-    used: BTreeSet<usize>,
-    /// What the sessions that this one continues have seen, also of keyspaces that Redis clients
-    /// cannot use.
+    used: BTreeSet<GroupId>,
+    /// What the sessions that this one continues have seen, and what it has seen before it chose
+    /// other keyspaces. That includes keyspaces that Redis clients cannot use.
     resumed: Seen,
 }
 
@@ -45,8 +45,16 @@ impl SeenKeyspaces {
         }
     }
 
-    /// The list of keyspaces has changed. What was seen of those that are gone is forgotten.
-    pub fn rearrange(&mut self, before: &[Keyspace], now: &[Keyspace]) {
+    /// The list of keyspaces has changed. What was seen of a keyspace is kept as long as it exists.
+    pub fn rearrange(&mut self, handle: &Handle, before: &[Keyspace], now: &[Keyspace]) {
+        let seen = self.seen_so_far(before);
+        if seen != Seen::default() || !self.used.is_empty() {
+            self.resumed = Seen::default();
+            self.keep(handle, &seen);
+            self.used =
+                handle.keyspaces().map(|it| it.id()).filter(|id| self.used.contains(id)).collect();
+        }
+
         let moved = |position: usize| {
             now.iter().position(|keyspace| keyspace.id() == before[position].id())
         };
@@ -64,7 +72,7 @@ impl SeenKeyspaces {
                 self.shards[position] = seen;
             }
         }
-        self.used = self.used.iter().filter_map(|position| moved(*position)).collect();
+
         for (position, keyspace) in now.iter().enumerate() {
             // The token of the session can be newer than the catalog of this node was.
             if before.iter().all(|known| known.id() != keyspace.id()) {
@@ -79,6 +87,17 @@ impl SeenKeyspaces {
 
     pub fn is_resumed(&self) -> bool {
         self.is_resumed
+    }
+
+    /// Whether the session has seen a conversion of this keyspace that the node has missed.
+    #[inline]
+    pub fn has_replaced(&self, declared: &declaration::Keyspace) -> bool {
+        self.resumed.conversions.has_replaced(declared.lineage(), declared.id)
+    }
+
+    /// The node has got a catalog that is newer than all tokens, and has these keyspaces.
+    pub fn on_newest_catalog(&mut self, keyspaces: &[Keyspace]) {
+        keyspaces.iter().for_each(|keyspace| self.resumed.conversions.forget(keyspace.lineage()));
     }
 
     pub fn position(&self, keyspace: usize) -> LogIndex {
@@ -100,14 +119,14 @@ impl SeenKeyspaces {
 
     /// What a request to the keyspace at `index` must see, and to which its response adds. Updates
     /// are not needed as long as the session stays on this node.
-    pub fn options(&mut self, index: usize, level: Level) -> RedisOptions<'_> {
+    pub fn options(&mut self, index: usize, id: GroupId, level: Level) -> RedisOptions<'_> {
         let mut options = RedisOptions { seen: self.positions[index], ..RedisOptions::default() };
         if level.has_leader() {
             options.positions = Some(&mut self.shards[index]);
         } else if self.has_token {
             options.updates = Some(self.updates.entry(index).or_default());
         } else {
-            self.used.insert(index);
+            self.used.insert(id);
         }
         options
     }
@@ -133,10 +152,11 @@ impl SeenKeyspaces {
 
     /// What the session has seen of one keyspace, if that has no leader and other nodes may lack
     /// any of it.
-    pub fn of_leaderless(&self, keyspace: usize, id: GroupId) -> Seen {
+    pub fn of_leaderless(&self, index: usize, keyspace: &Keyspace) -> Seen {
         let mut seen = Seen::default();
-        if let Some(updates) = self.updates.get(&keyspace) {
-            seen.note_updates(id, updates);
+        seen.conversions.note(keyspace.lineage(), keyspace.id());
+        if let Some(updates) = self.updates.get(&index) {
+            seen.note_updates(keyspace.id(), updates);
         }
         seen
     }
@@ -151,7 +171,7 @@ impl SeenKeyspaces {
     pub fn resume(&mut self, handle: &Handle, keyspaces: &[Keyspace], seen: &Seen) {
         self.has_token = true;
         self.is_resumed = true;
-        handle.keyspaces().for_each(|keyspace| self.resumed.add(keyspace.id(), seen));
+        self.keep(handle, seen);
         for (position, keyspace) in keyspaces.iter().enumerate() {
             self.note_position(position, seen.position(keyspace.id()));
             if let Some(updates) = seen.updates(keyspace.id()) {
@@ -160,20 +180,45 @@ impl SeenKeyspaces {
         }
     }
 
-    /// Everything that the session has seen. From now on, it can continue on other nodes.
+    /// Adds what was seen of the keyspaces that exist. So a session cannot grow without a bound.
+    fn keep(&mut self, handle: &Handle, seen: &Seen) {
+        for keyspace in handle.keyspaces() {
+            let lineage = keyspace.lineage();
+            self.resumed.add(keyspace.id(), seen);
+            self.resumed.conversions.note(lineage, seen.conversions.newest(lineage));
+        }
+    }
+
+    /// Everything that the session has seen. From now on, it can continue on other nodes. `all` are
+    /// the keyspaces of the node.
     ///
     /// # Errors
     /// [`RequestFailure`] if a keyspace does not respond. Then the session has no token yet.
-    pub async fn for_token(&mut self, keyspaces: &[Keyspace]) -> Result<Seen, RequestFailure> {
-        for keyspace in &self.used {
+    pub async fn for_token(
+        &mut self,
+        keyspaces: &[Keyspace],
+        all: impl Iterator<Item = Keyspace>,
+    ) -> Result<Seen, RequestFailure> {
+        let used: Vec<Keyspace> = all.filter(|it| self.used.contains(&it.id())).collect();
+        for keyspace in used {
             let mut shown = SeenUpdates::new();
-            keyspaces[*keyspace].note_updates(&mut shown).await?;
-            session::merge(self.updates.entry(*keyspace).or_default(), &shown);
+            keyspace.note_updates(&mut shown).await?;
+            match keyspaces.iter().position(|listed| listed.id() == keyspace.id()) {
+                Some(position) => self.note_updates(position, &shown),
+                None => self.resumed.note_updates(keyspace.id(), &shown),
+            }
         }
+
         self.used.clear();
         self.has_token = true;
+        Ok(self.seen_so_far(keyspaces))
+    }
+
+    /// What is recorded, which lacks the keyspaces in `used`.
+    fn seen_so_far(&self, keyspaces: &[Keyspace]) -> Seen {
         let mut seen = self.resumed.clone();
         for (position, keyspace) in keyspaces.iter().enumerate() {
+            seen.conversions.note(keyspace.lineage(), keyspace.id());
             if keyspace.level().has_leader() {
                 seen.note_position(keyspace.id(), self.positions[position]);
             } else if let Some(updates) = self.updates.get(&position) {
@@ -183,7 +228,7 @@ impl SeenKeyspaces {
                 seen.note_updates(keyspace.id(), updates);
             }
         }
-        Ok(seen)
+        seen
     }
 }
 
@@ -217,16 +262,19 @@ mod tests {
         seen.note_position(0, LogIndex(3));
         assert_eq!(seen.position(0), LogIndex(7));
         assert!(
-            seen.options(0, Level::Sequential).updates.is_none(),
+            seen.options(0, GroupId(256), Level::Sequential).updates.is_none(),
             "a log index is enough with a leader"
         );
         assert!(!seen.may_be_ahead(0, Level::Sequential, true));
-        seen.for_token(&[]).await.expect("no keyspace has to respond");
+        seen.for_token(&[], std::iter::empty()).await.expect("no keyspace has to respond");
         assert!(seen.may_be_ahead(0, Level::Sequential, true));
         assert!(!seen.may_be_ahead(0, Level::Sequential, false), "the leader executes writes");
         assert!(!seen.may_be_ahead(0, Level::Linearizable, true));
         assert!(!seen.may_be_ahead(1, Level::Sequential, true), "the session has not used it");
-        assert_eq!(seen.options(1, Level::Eventual).updates, Some(&mut Default::default()));
+        assert_eq!(
+            seen.options(1, GroupId(512), Level::Eventual).updates,
+            Some(&mut Default::default())
+        );
         assert!(!seen.may_be_ahead(1, Level::Eventual, true));
     }
 }

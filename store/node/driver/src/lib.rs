@@ -78,7 +78,8 @@ pub use quorate_recovery::{
     LoadCounts, LoadProgress, OpenError, RESTORED, RestoreError, RestoredData,
 };
 pub use quorate_router::{
-    BackupFailure, BackupStep, ReplyBudget, RoutedResponse, SeenUpdates, ShardPositions,
+    BackupFailure, BackupStep, ReplyBudget, RoutedResponse, SeenConversions, SeenUpdates,
+    ShardPositions,
 };
 pub use quorate_storage::{SNAPSHOT_SOCKET, check_data_dir};
 pub use quorate_table::TableError;

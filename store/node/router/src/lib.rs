@@ -37,6 +37,7 @@ mod blocking;
 pub mod bugs;
 mod commit;
 mod context;
+mod conversions;
 mod coverage_points;
 mod fan_out;
 mod interface;
@@ -59,6 +60,7 @@ mod strict;
 mod tests;
 mod transaction;
 
+pub use conversions::SeenConversions;
 pub use coverage_points::COVERAGE_POINTS;
 pub use interface::{
     BackupFailure, BackupStep, CallId, Effect, Input, RoutedResponse, Routing, SeenUpdates,

@@ -24,10 +24,10 @@ use quorate_node::{
 };
 use quorate_redis_data::{Response as Replies, SESSION_LOST, ShardRequest};
 use quorate_router::{
-    self as router, BackupStep, CallId, Effect, Retry, RoutedResponse, Router, Routing, Session,
-    ShardCall,
+    self as router, BackupStep, CallId, Effect, Retry, RoutedResponse, Router, Routing,
+    SeenConversions, Session, ShardCall,
 };
-use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Time};
+use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Time, reach};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -82,6 +82,14 @@ impl<'a> RedisFrontEnd<'a> {
             );
         };
 
+        // A real node asks for the newest catalog, and fails like this if it gets none.
+        let seen = self.seen_conversions(request, &call);
+        if seen.is_some_and(|seen| seen.has_replaced(lineage, declared.id)) {
+            reach!("session: a node had missed a conversion that its client had seen");
+            let refused = Response::Failed(RequestFailure::NoLeader);
+            return self.requests.respond(request, refused, self.env);
+        }
+
         let routing = routing(node, &declared, &call);
         let local = self.hosts[&node].clock.local(self.env.now());
         routing.set_in_job(local, declared.restrictions.stage != Stage::Open);
@@ -99,6 +107,15 @@ impl<'a> RedisFrontEnd<'a> {
         }
 
         self.attempt(node, request, call, &declared, routing);
+    }
+
+    fn seen_conversions(
+        &mut self,
+        request: RequestId,
+        call: &RedisCall,
+    ) -> Option<&mut SeenConversions> {
+        let client = Requests::client(request, &self.env.scenario)?;
+        self.sessions.conversions(client, call.keyspace, self.env)
     }
 
     /// The keyspace with this lineage that serves clients on `node`.
@@ -156,6 +173,10 @@ impl<'a> RedisFrontEnd<'a> {
         declared: &Keyspace,
         routing: Arc<Routing>,
     ) {
+        if let Some(seen) = self.seen_conversions(request, &call) {
+            seen.note(declared.lineage(), declared.id);
+        }
+
         let RedisCall { work, seen, max_staleness, timeout, .. } = call;
         let id = declared.id;
         let has_leader = declared.level.has_leader();

@@ -2,6 +2,7 @@
 //! this module records what replicas have shown to each client, and checks that none of it is
 //! missing later.
 
+use crate::scenario::Keyspace;
 use crate::violation::Invariant;
 use crate::world::environment::Environment;
 use crate::world::nodes::hosts::Hosts;
@@ -9,7 +10,7 @@ use quorate_leaderless::Leaderless;
 use quorate_node::declaration::Durability;
 use quorate_node::{Input, PeerMessage, RedisMessage, Replica};
 use quorate_redis_data::ShardResponse;
-use quorate_router::SeenUpdates;
+use quorate_router::{SeenConversions, SeenUpdates};
 use quorate_types::{GroupId, NodeId, VersionVector};
 use std::collections::BTreeMap;
 
@@ -34,6 +35,8 @@ pub struct Sessions {
     seen: BTreeMap<Session, VersionVector>,
     /// By client and id of the keyspace.
     tokens: BTreeMap<(u64, GroupId), SeenUpdates>,
+    /// The other part of each client's token.
+    conversions: BTreeMap<u64, SeenConversions>,
     responder: Option<NodeId>,
 }
 
@@ -59,10 +62,23 @@ impl Sessions {
     /// The token of a client, if the clients of this keyspace use tokens.
     #[must_use]
     pub fn token(&self, client: u64, keyspace: GroupId, env: &Environment) -> Option<SeenUpdates> {
-        // A client knows nothing of conversions. So it keeps its token for a replaced keyspace,
-        // which a node that is cut off can still serve.
+        // A client keeps its token for a replaced keyspace, which a node that is cut off can still
+        // serve.
         let held = self.tokens.get(&(client, keyspace)).cloned();
         held.or_else(|| durability_seen(keyspace, env).map(|_| SeenUpdates::default()))
+    }
+
+    /// The conversions in the token of a client, if the clients of this keyspace use tokens.
+    pub fn conversions(
+        &mut self,
+        client: u64,
+        keyspace: Keyspace,
+        env: &Environment,
+    ) -> Option<&mut SeenConversions> {
+        let mut all = env.scenario.leaderless.iter();
+        let has_tokens =
+            all.any(|settings| settings.session_tokens && settings.keyspace() == keyspace);
+        has_tokens.then(|| self.conversions.entry(client).or_default())
     }
 
     /// A client gets a response with this token. Its shards have `shown` these updates.

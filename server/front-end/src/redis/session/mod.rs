@@ -160,11 +160,9 @@ impl RedisSession {
     /// What the session has seen of a database, if its keyspace has no leader and other nodes may
     /// lack any of it.
     pub fn seen_updates(&self, database: u16) -> Seen {
-        let keyspace_index = self.databases.index(database);
-        self.seen.of_leaderless(
-            keyspace_index,
-            self.databases.get(database).map(Keyspace::id).unwrap_or_default(),
-        )
+        let index = self.databases.index(database);
+        let keyspace = self.databases.get(database);
+        keyspace.map(|keyspace| self.seen.of_leaderless(index, keyspace)).unwrap_or_default()
     }
 
     /// The session continues another one, which has seen this.
@@ -185,18 +183,22 @@ impl RedisSession {
     fn move_to(&mut self, homes: &Homes) {
         let before = std::mem::replace(&mut self.databases, self.store.databases(homes));
         self.access.refresh(&self.databases);
-        self.seen.rearrange(&before.keyspaces, &self.databases.keyspaces);
+        self.seen.rearrange(&self.store.handle, &before.keyspaces, &self.databases.keyspaces);
     }
 
-    /// Whether `request` uses a database that has no keyspace here. The catalog of this node may be
-    /// too old.
+    /// Whether `request` uses a database that has no keyspace here, or one that the session has
+    /// seen replaced. The catalog of this node may be too old.
     fn needs_catalog(&self, request: &Request) -> bool {
-        request.commands().iter().any(|command| self.databases.get(command.database()).is_none())
+        request.commands().iter().any(|command| {
+            let declared = self.databases.declared.get(self.databases.index(command.database()));
+            declared.is_none_or(|declared| self.seen.has_replaced(declared))
+        })
     }
 
     async fn update_catalog(&mut self) -> Result<(), RequestFailure> {
         self.store.handle.sync_catalog().await?;
         self.follow_catalog();
+        self.seen.on_newest_catalog(&self.databases.keyspaces);
         Ok(())
     }
 
@@ -205,8 +207,9 @@ impl RedisSession {
     #[inline]
     fn has_default_options(&self, keyspace_index: usize, commands: &[Command]) -> bool {
         let declared = self.databases.declared.get(keyspace_index);
-        declared.is_some_and(|declared| declared.level.has_leader())
-            && self.max_staleness.is_none()
+        declared.is_some_and(|declared| {
+            declared.level.has_leader() && !self.seen.has_replaced(declared)
+        }) && self.max_staleness.is_none()
             && commands.iter().all(|command| command.first_key().is_some())
     }
 
@@ -347,7 +350,7 @@ impl RedisSession {
             // session has seen.
             max_staleness: max_staleness
                 .filter(|_| !(self.seen.is_resumed() && keyspace.is_sharded())),
-            ..self.seen.options(keyspace_index, level)
+            ..self.seen.options(keyspace_index, keyspace.id(), level)
         };
 
         let response = if is_blocking {
@@ -780,7 +783,8 @@ impl Session for RedisSession {
 
     async fn token(&mut self) -> Result<Bytes, CommandFailure> {
         self.follow_catalog();
-        let seen = self.seen.for_token(&self.databases.keyspaces).await?;
+        let seen =
+            self.seen.for_token(&self.databases.keyspaces, self.store.handle.keyspaces()).await?;
         Ok(Bytes::copy_from_slice(seen.token(self.store.handle.cluster_id()).as_bytes()))
     }
 
