@@ -17,6 +17,8 @@ pub enum StartPhase {
     Repairing,
     /// Its data does not fit into its machine or container.
     WaitingForMemory,
+    /// Its disk has no space for what a start must write.
+    WaitingForSpace,
     /// It has lost its data, and no majority has given it a new member id.
     WaitingToRejoin,
 }
@@ -25,7 +27,12 @@ impl StartPhase {
     /// Whether the start does not continue until something else changes.
     #[must_use]
     pub fn is_waiting(self) -> bool {
-        matches!(self, StartPhase::WaitingForMemory | StartPhase::WaitingToRejoin)
+        matches!(
+            self,
+            StartPhase::WaitingForMemory
+                | StartPhase::WaitingForSpace
+                | StartPhase::WaitingToRejoin
+        )
     }
 
     /// The share of the data that is loaded. It is below 100, because the start has not ended.
@@ -44,6 +51,7 @@ impl StartPhase {
             }
             StartPhase::Repairing => "starting: repairs itself".to_owned(),
             StartPhase::WaitingForMemory => "waits for memory".to_owned(),
+            StartPhase::WaitingForSpace => "waits for disk space".to_owned(),
             StartPhase::WaitingToRejoin => "waits to rejoin".to_owned(),
         }
     }
@@ -67,6 +75,7 @@ impl fmt::Display for StartPhase {
             StartPhase::WaitingForMemory => {
                 f.write_str("cannot start: its data does not fit into its memory")
             }
+            StartPhase::WaitingForSpace => f.write_str("cannot start: its disk is full"),
             StartPhase::WaitingToRejoin => f.write_str(
                 "cannot start: it has lost its data, and waits for a majority to rejoin",
             ),

@@ -4,7 +4,7 @@ use crate::serving::StopSignals;
 use crate::start_report::{load_phase, report};
 use quorate_api::StartingPort;
 use quorate_command::failure::Failure;
-use quorate_driver::{NodeConfig, OpenError, Running, StartError};
+use quorate_driver::{NodeConfig, OpenError, Running, StartError, is_disk_low};
 use quorate_health::StartPhase;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -12,11 +12,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How often a node that waits for memory looks whether its container has grown.
-const MEMORY_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a node that waits for memory or disk space looks whether it has more.
+const ROOM_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts the node. One that rejoins waits until a majority runs, and one whose data does not fit
-/// waits for memory. Meanwhile, the `ports` say so. Returns `None` if the process was told to stop.
+/// waits for memory or disk space. Meanwhile, the `ports` say so. Returns `None` if the process was
+/// told to stop.
 pub(crate) async fn start(
     config: NodeConfig,
     ports: &mut [StartingPort<'_>],
@@ -31,8 +32,9 @@ pub(crate) async fn start(
     };
 
     let (started, waiting) = tokio::sync::oneshot::channel();
+    let attempted = config.clone();
     let attempts = move || loop {
-        match quorate_driver::start(&config) {
+        match quorate_driver::start(&attempted) {
             Err(error @ StartError::Rejoining { .. }) => {
                 tracing::warn!("{error}");
                 has_failed.store(true, Ordering::Relaxed);
@@ -53,28 +55,39 @@ pub(crate) async fn start(
         Ok(running) => Ok(Some(running)),
         Err(StartError::Open(error @ OpenError::NoMemory { available_bytes, .. })) => {
             tracing::error!("{error}");
-            wait_for_memory(available_bytes, ports, stop).await.map(|()| None)
+            let has_room = || quorate_os::available_memory_bytes() > Some(available_bytes);
+            wait_for_room(StartPhase::WaitingForMemory, has_room, ports, stop).await.map(|()| None)
+        }
+        // If the reserve seems free, as under a quota, nothing would show when to try again.
+        Err(StartError::Open(error)) if error.is_disk_full() && is_disk_low(&config) => {
+            tracing::error!(
+                "{error}. Nothing was deleted. This node starts by itself when its reserve is free; \
+                 see docs/operating/data.md"
+            );
+            let has_room = || !is_disk_low(&config);
+            wait_for_room(StartPhase::WaitingForSpace, has_room, ports, stop).await.map(|()| None)
         }
         Err(error) => Err(Failure::new(error.to_string())),
     }
 }
 
-/// Starts the program again once it has more than `available_bytes` of memory. An exit would make a
-/// supervisor repeat the same start, which reads the whole disk each time.
-async fn wait_for_memory(
-    available_bytes: u64,
+/// Starts the program again once it has room. An exit would make a supervisor repeat the same
+/// start, which reads the whole disk each time.
+async fn wait_for_room(
+    phase: StartPhase,
+    has_room: impl Fn() -> bool,
     ports: &mut [StartingPort<'_>],
     stop: &mut StopSignals,
 ) -> Result<(), Failure> {
     let has_grown = async {
-        while quorate_os::available_memory_bytes() <= Some(available_bytes) {
-            tokio::time::sleep(MEMORY_INTERVAL).await;
+        while !has_room() {
+            tokio::time::sleep(ROOM_INTERVAL).await;
         }
     };
     tokio::select! {
         () = has_grown => Err(execute_again()),
         stopped = stop.wait(&[]) => stopped,
-        never = report(ports, || StartPhase::WaitingForMemory) => match never {},
+        never = report(ports, || phase) => match never {},
     }
 }
 

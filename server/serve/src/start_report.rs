@@ -70,7 +70,10 @@ fn refuses_clients(phase: StartPhase, elapsed: Duration) -> bool {
             elapsed >= BACKLOG_TIME
         }
         StartPhase::Opening | StartPhase::Loading { .. } => elapsed >= BACKLOG_TIME_MAX,
-        StartPhase::Repairing | StartPhase::WaitingForMemory | StartPhase::WaitingToRejoin => true,
+        StartPhase::Repairing
+        | StartPhase::WaitingForMemory
+        | StartPhase::WaitingForSpace
+        | StartPhase::WaitingToRejoin => true,
     }
 }
 

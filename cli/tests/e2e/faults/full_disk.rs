@@ -156,6 +156,37 @@ fn the_start_of_a_service_ends_when_its_node_pauses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_cannot_start_on_a_full_disk_waits_for_space() {
+    if !SmallDisk::is_possible_or_skip() {
+        return;
+    }
+    let sizes = ["--disk-reserve-bytes", "8388608", "--segment-bytes", "16777216"];
+    let mut cluster =
+        Cluster::prepare(&launcher().without_logins().nodes(1).small_disks(64 << 20).flags(&sizes));
+    start_without_space(&mut cluster, 1);
+    cluster.client(&[0], TIMEOUT).put("key", "value").await.unwrap();
+
+    // It must create the tables of a keyspace. The disk is too small for a ballast.
+    cluster[0].kill();
+    fs::remove_dir_all(cluster[0].data.join("tables/256")).unwrap();
+    start_without_space(&mut cluster, 2);
+    assert_eq!(cluster.client(&[0], TIMEOUT).delete("key").await.unwrap().deleted, 1);
+}
+
+/// Starts the only node on a full disk, for the `nth` time. Frees the disk once the node says that
+/// it waits.
+fn start_without_space(cluster: &mut Cluster, nth: usize) {
+    cluster[0].disk().fill();
+    cluster[0].spawn();
+    wait_until("it waits", || cluster[0].log().matches("starts by itself").count() == nth);
+
+    let status =
+        without_login().args(["status", "--endpoints", cluster.endpoint(0)]).output().unwrap();
+    assert!(format!("{status:?}").contains("its disk is full"), "{status:?}");
+    cluster[0].disk().make_space();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_full_disk_under_the_log_stops_writes_and_loses_nothing() {
     let Some(mut cluster) = start_with_small("log") else { return };

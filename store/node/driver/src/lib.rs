@@ -58,6 +58,7 @@ pub use maintenance::members_file::members_text;
 pub use observe::audit::{AuditEvent, AuditKind, AuditLog, AuditRecord, audit_name};
 pub use observe::backup_progress::{BackupProgress, KeyspaceProgress};
 pub use observe::client_meters::{ClientMeters, Requester, SLOW_CALL, SlowRequest};
+pub use observe::disk_space::is_disk_low;
 pub use observe::history::{Availability, KeyspaceSample, OutcomeCounts, Resolution, Sample};
 pub use observe::integrity::ScrubReport;
 pub use observe::meters::{Meters, PeerTraffic, Traffic};

@@ -1,7 +1,7 @@
 use quorate_consensus::raft::InvalidConfig;
 use quorate_membership::TooOld;
 use quorate_node::EntryId;
-use quorate_storage::{DataDirError, WalError};
+use quorate_storage::{DataDirError, DiskError, WalError};
 use quorate_table::TableError;
 use std::path::PathBuf;
 
@@ -85,6 +85,24 @@ impl OpenError {
                 | OpenError::Superseded
                 | OpenError::Log(WalError::Corrupt { .. })
                 | OpenError::DataDir(DataDirError::IdentityLost { .. })
+        )
+    }
+
+    /// Whether a disk had no space for what a start must write.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        matches!(
+            self,
+            OpenError::DataDir(DataDirError::Disk(DiskError::Full { .. }))
+                | OpenError::Log(
+                    WalError::Disk(DiskError::Full { .. })
+                        | WalError::Stopped { cause: DiskError::Full { .. } }
+                )
+                | OpenError::Tables { source: TableError::Full, .. }
+                | OpenError::Machine {
+                    source: quorate_kv::OpenError::Tables(TableError::Full),
+                    ..
+                }
         )
     }
 

@@ -3,7 +3,7 @@
 //! [`Disks`] decides what the node accepts. If another program uses up the reserve, the node
 //! removes its *ballast*, a file that exists only for this purpose.
 
-use crate::config::StorageOptions;
+use crate::config::{NodeConfig, StorageOptions};
 use crate::observe::peer_monitor::PeerMonitor;
 use quorate_control::disk::Disks;
 use quorate_node::Room;
@@ -158,6 +158,18 @@ impl DiskSpace {
             let _ = fallocate(&file, FallocateFlags::empty(), 0, len_bytes);
         }
     }
+}
+
+/// Whether a disk of this node has less free space than its reserve. The node need not run.
+#[must_use]
+pub fn is_disk_low(config: &NodeConfig) -> bool {
+    // Before the first start, only a parent of the directories may exist.
+    let measure = |part: PathBuf| {
+        let part = std::path::absolute(part).ok()?;
+        part.ancestors().find_map(|dir| FreeSpace::of(dir, config.storage.reserve_bytes))
+    };
+    let parts = config.data_dir.iter().flat_map(|dir| DataDir::parts(dir));
+    parts.filter_map(measure).any(FreeSpace::is_low)
 }
 
 /// Removes the ballast if less than its size is free. Returns the free space before that.

@@ -87,7 +87,9 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
     }
     let start = |identity: NodeIdentity| {
         start_as(&identity, config.clone(), disk, security.clone()).inspect_err(|error| {
-            if matches!(error, StartError::Open(OpenError::NoMemory { .. })) {
+            if let StartError::Open(error) = error
+                && (error.is_disk_full() || matches!(error, OpenError::NoMemory { .. }))
+            {
                 identity.report_failed_start(&config, disk.as_ref(), &security);
             }
         })
