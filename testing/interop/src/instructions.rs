@@ -4,7 +4,7 @@
 //! **Problem:** times vary too much to show that a change costs a tenth more.
 //!
 //! **Idea:** Callgrind counts the instructions of all threads of a node, outside the kernel. That
-//! count hardly depends on the load of the machine.
+//! count repeats on an idle machine. On a busy one, the periodic work of the node adds to it.
 
 use crate::process::output;
 use quorate_processes::{Process, free_address, free_port};

@@ -137,7 +137,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         // The future for requests is several times as large as the connection, so it exists only
         // while the connection is busy.
         while !self.state.is_closing && self.listen(WhenIdle::Wait).await? == Filled::Input {
-            Box::pin(self.serve_while_busy()).await?;
+            // `Box::pin` would build it on the stack, and then copy its kilobytes.
+            Box::into_pin(Box::write(Box::new_uninit(), self.serve_while_busy())).await?;
             self.batch.shrink_to_fit();
             self.specs = Vec::new();
         }

@@ -119,9 +119,17 @@ impl Body {
     ) -> Body {
         let expiry = expires_at_ms.map(i64::to_le_bytes);
         let name_len = Varint::len_of(name);
-        let first = [form as u8 | if expiry.is_some() { EXPIRES } else { 0 }];
-        let expiry = expiry.as_ref().map_or(&[][..], |bytes| bytes);
-        Body(Layout::Packed([&first, expiry, &name_len, name, content].concat().into()))
+        let head_len_bytes = 1 + expiry.map_or(0, |bytes| bytes.len()) + name_len.len();
+
+        let mut bytes = Vec::with_capacity(head_len_bytes + name.len() + content.len());
+        bytes.push(form as u8 | if expiry.is_some() { EXPIRES } else { 0 });
+        if let Some(expiry) = expiry {
+            bytes.extend_from_slice(&expiry);
+        }
+        bytes.extend_from_slice(&name_len);
+        bytes.extend_from_slice(name);
+        bytes.extend_from_slice(content);
+        Body(Layout::Packed(bytes.into()))
     }
 
     pub(crate) fn large(name: &[u8], expires_at_ms: Option<i64>, value: Large) -> Body {
