@@ -1,6 +1,7 @@
 """A machine with a network namespace, a small disk, a memory limit that kills, and a service manager."""
 
 import contextlib
+import functools
 import os
 import re
 import shutil
@@ -88,6 +89,16 @@ def prepare_computer(program):
         mkdir -p /etc/quorate /var/lib/quorate /var/backups/quorate; ln -s '{program}' bin/quorate
         cc -O2 -shared -fPIC -o faults.so '{ROOT}/testing/processes/src/clock.c' '{Path(__file__).with_name("syncs.c")}'""")
     os.environ.update(PATH=f"{Path('computer/bin').absolute()}:{os.environ['PATH']}", no_proxy="*")
+
+
+@functools.cache
+def program_bytes():
+    """Without its debug information, which is never loaded, and can be larger than the memory of a machine."""
+    stripped = Path("computer/stripped")
+    run(f"strip --strip-debug -o {stripped} computer/bin/quorate")
+    size = stripped.stat().st_size
+    stripped.unlink()
+    return size
 
 
 class Machine:
@@ -209,7 +220,7 @@ class Machine:
         A node counts the pages of its program, and uses about half of them. Without this room, a debug build would
         have less data than a release build.
         """
-        return self.memory_bytes * 3 // 4 + Path("computer/bin/quorate").stat().st_size // 2
+        return self.memory_bytes * 3 // 4 + program_bytes() // 2
 
     def spawn(self):
         (self.etc / "state").mkdir(exist_ok=True)
