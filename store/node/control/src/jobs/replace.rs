@@ -11,7 +11,7 @@ use crate::interface::{Outcome, Survey, Work};
 use crate::removal::{Removal, RemovalRefusal};
 use quorate_membership::{MemberStep, Phase, Task};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_types::{NodeId, Time};
+use quorate_types::{NodeId, Time, reach};
 use std::time::Duration;
 
 /// The time between two surveys.
@@ -99,6 +99,11 @@ fn next_step(
     match removal.check(survey, is_forced) {
         Err(refusal @ RemovalRefusal::TooFewReplicas { .. }) => {
             return Err(Wait::Operator(refusal.to_string()));
+        }
+        Err(refusal @ RemovalRefusal::NoMajority) if cluster.liveness.responds(new) => {
+            reach!("job: a replacement waited for a member that is down");
+            let advice = "Start those that are down, or remove them";
+            return Err(Wait::Operator(format!("{refusal}. {advice}")));
         }
         Err(refusal) => return Err(Wait::Cluster(refusal.to_string())),
         Ok(()) => {}
