@@ -8,7 +8,7 @@ use crate::world::environment::event::Event;
 use crate::world::operations::control::INDEX_GAP;
 use crate::world::{MS, World, coverage_points};
 use quorate_consensus::raft::Raft;
-use quorate_control::jobs;
+use quorate_control::{Cluster, jobs};
 use quorate_membership::Task;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::forced_recovery::Recovery;
@@ -76,10 +76,16 @@ impl World {
         // Each round uses another node, like a command that is interrupted and repeated.
         self.recovery.rounds += 1;
         let id = NodeId(1 + self.recovery.rounds % self.env.scenario.hosts());
-        if job.is_none() && self.hosts.is_up(id) && !self.hosts.is_paused(id) {
-            if self.recovery.has_lost_default {
-                self.recover_default(id, &recovery);
-            }
+        let has_started = job.is_some();
+        let responds = self.hosts.is_up(id) && !self.hosts.is_paused(id);
+        // The only node that has applied the start of the job can fail during the recovery. So the
+        // operator goes by what this node knows.
+        let knows_job =
+            |cluster: &Cluster<'_>| cluster.metadata.jobs.values().any(|job| job.task == task);
+        if responds && self.recovery.has_lost_default && !self.with_cluster(id, knows_job) {
+            self.recover_default(id, &recovery);
+        }
+        if responds && !has_started {
             let started = self.with_cluster(id, |cluster| jobs::start(cluster, task, ""));
             started
                 .into_iter()
