@@ -17,7 +17,7 @@ from machine import Failed, Machine, unit_command, until
 
 PROCEDURES = {}
 # The commands that tell an operator not to begin.
-NOT_HEALTHY = r"^`quorate status( --check)?` fails"
+NOT_HEALTHY = r"^`quorate status( --check)?` (fails|shows a node that is restarting)"
 NO_ROOM = r"has room for"
 
 
@@ -81,12 +81,20 @@ def remove_lost_member(cluster, machine):
 
 
 def check_status(cluster):
-    """On a busy computer, one slow response can fail the check. An operator would repeat it."""
+    """The manual demands no problem, and no node that is restarting. The latter is only a note.
+
+    On a busy computer, one slow response can fail the check. An operator would repeat it.
+    """
+
+    def check():
+        if "#node-restarting" in cluster.operate("quorate status --check"):
+            raise Failed("`quorate status --check` shows a node that is restarting")
+
     for _ in range(3):
         with contextlib.suppress(Failed):
-            return cluster.operate("quorate status --check")
+            return check()
         time.sleep(3)
-    return cluster.operate("quorate status --check")
+    return check()
 
 
 def wait_until_placed(cluster):
