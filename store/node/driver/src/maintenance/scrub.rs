@@ -152,12 +152,25 @@ impl Scrubber {
         }
     }
 
-    /// The sequence number and the end offset of each segment of the log.
+    /// The sequence number and the end offset of each segment of the log. Empty if the node stops.
+    ///
+    /// This waits for a hung disk, which has its own finding. An error would skip the log, and
+    /// would be reported until the next pass, which can be days later.
     fn segments(&self) -> Vec<(u64, u64)> {
         let (found, response) = mpsc::sync_channel(1);
         self.log.send(LogJob::Segments { found });
-        let segments = response.recv_timeout(self.node.timing().request_timeout());
-        segments.inspect_err(|_| self.on_error(&"the log does not respond")).unwrap_or_default()
+
+        while self.sleep(Duration::ZERO).is_continue() {
+            match response.recv_timeout(POLL_INTERVAL) {
+                Ok(segments) => return segments,
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => {
+                    self.on_error(&"the log has failed");
+                    break;
+                }
+            }
+        }
+        Vec::new()
     }
 
     fn on_damage(&self, damage: &str) {
