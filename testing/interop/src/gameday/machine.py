@@ -126,7 +126,7 @@ class Machine:
         self.is_cut_off = False
         # Why its node has ended without being told to.
         self.deaths = []
-        # When the run has last started it. A restart after a crash does not count.
+        # When the run has last started it, and then when it was ready. A restart after a crash does not count.
         self.started_at = 0
         # Whether it is removed from its cluster, so that its node ends by itself.
         self.may_exit = False
@@ -202,7 +202,8 @@ class Machine:
     def read_notices(self):
         with contextlib.suppress(BlockingIOError):
             while True:
-                self.has_started |= b"READY=1" in self.notices.recv(4096)
+                if b"READY=1" in self.notices.recv(4096) and not self.has_started:
+                    self.has_started, self.started_at = True, time.monotonic()
 
     def wait_until_ready(self):
         until(f"{self.name} is ready", self.is_ready)

@@ -265,7 +265,7 @@ class Run:
                 self.report("health", f"warns of {kind} without a fault:", problems[kind])
 
     def is_overdue(self, client):
-        """A node cannot know what has failed while it was stopped."""
+        """A node cannot know what has failed while it was stopped or starting. Clients then back off."""
         return client.failing_since and time.monotonic() - max(client.failing_since, client.machine.started_at) >= 2 * OUTAGE_S
 
     def seconds_since(self, moment):
