@@ -5,6 +5,7 @@ import datetime
 import itertools
 import json
 import ssl
+import threading
 import time
 from dataclasses import dataclass
 from typing import Callable
@@ -19,6 +20,8 @@ PROCEDURES = {}
 # The commands that tell an operator not to begin.
 NOT_HEALTHY = r"^`quorate status( --check)?` (fails|shows a node that is restarting)"
 NO_ROOM = r"has room for"
+# Held while the operator's settings are missing. No other command can run then.
+EDITING = threading.Lock()
 
 
 @dataclass
@@ -56,7 +59,8 @@ def expect_values(client, keys):
 def init(cluster, machines, *options):
     lists = "quorate-cluster/client.env quorate-cluster/*/client.env quorate-cluster/monitoring/prometheus.yml"
     hosts = [machine.host for machine in machines]
-    cluster.operate(f"rm {lists} && quorate init {' '.join([*hosts, *options])}")
+    with EDITING:
+        cluster.operate(f"rm {lists} && quorate init {' '.join([*hosts, *options])}")
 
 
 def served_certificate(cluster, machine):

@@ -14,7 +14,7 @@ import long_form
 from applications import APPLICATIONS, ERRORS, Load
 from conditions import CONDITIONS, NODE, repeating
 from machine import MIB, Failed, last_line, until
-from procedures import PROCEDURES, Lost, expect_values
+from procedures import EDITING, PROCEDURES, Lost, expect_values
 
 # How long the cluster may take to notice a condition.
 GRACE_S = 15
@@ -280,7 +280,8 @@ class Run:
             self.tried_advice.add(command)
 
             try:
-                self.cluster.operate(command)
+                with EDITING:
+                    self.cluster.operate(command)
             except Failed as error:
                 # A `status` also exits with 1 if it has worked, and shows a problem.
                 has_own_error = re.search(r" quorate: (?!the backup is behind or fails)", str(error))
