@@ -326,3 +326,29 @@ fn a_leader_respects_the_window_of_each_follower() {
         .collect();
     assert_eq!(sizes, [7], "entries that waited are sent in one message");
 }
+
+#[test]
+fn a_member_that_never_acknowledges_its_probe_gets_no_entry_twice() {
+    let mut leader = Lone::leader(&[]);
+    leader.hear(2, Body::AppendAccepted { matched: LogIndex(1) });
+    leader.effects.clear();
+    let appends_to_silent = |leader: &Lone| {
+        let count = |body| match body {
+            Body::Append { entries, .. } => Some(entries.len()),
+            _ => None,
+        };
+        Vec::from_iter(leader.sent_to(3).into_iter().filter_map(count))
+    };
+
+    for sequence in 0..4 {
+        leader.propose(sequence);
+        leader.now = leader.now + leader.raft.config().heartbeat_interval;
+        leader.step(Input::Tick);
+    }
+    assert_eq!(appends_to_silent(&leader), [0; 4]);
+
+    // The probe was lost, so the member has nothing.
+    leader.effects.clear();
+    leader.hear(3, Body::AppendAccepted { matched: LogIndex(0) });
+    assert_eq!(appends_to_silent(&leader), [5]);
+}

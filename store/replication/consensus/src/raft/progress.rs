@@ -302,11 +302,6 @@ impl Progress {
         }
     }
 
-    /// The probe was lost, so another one can be sent.
-    pub(super) fn forget_probe(&mut self) {
-        self.is_probing = false;
-    }
-
     /// The log of this member is durable and equal up to `matched`.
     pub(super) fn on_accepted(&mut self, matched: LogIndex, now: Time) {
         let is_news = matched > self.matched;

@@ -331,14 +331,13 @@ impl Raft {
         for (to, progress) in leadership.followers_mut() {
             let is_overdue = progress.is_overdue(self.now, self.config.heartbeat_interval);
             match progress.state() {
-                ProgressState::Probe if is_overdue => {
-                    progress.forget_probe();
-                    sender.replicate(to, progress, out);
-                }
-                ProgressState::Replicate if is_overdue && progress.is_waiting() => {
+                ProgressState::Snapshot => sender.repeat_snapshot(to, progress, out),
+                // Not even a probe repeats its entries. A member whose disk hangs would get more
+                // of them each time, and the new ones would keep each whole message in its memory.
+                _ if is_overdue && progress.is_waiting() => {
                     sender.request_position(to, progress, out);
                 }
-                ProgressState::Snapshot => sender.repeat_snapshot(to, progress, out),
+                ProgressState::Probe if is_overdue => sender.replicate(to, progress, out),
                 ProgressState::Probe | ProgressState::Replicate => {}
             }
         }
