@@ -30,6 +30,9 @@ const STALLED_ROUNDS: u64 = 32;
 /// A node asks this often for another leader before it accepts a gap. All logs may lack the
 /// entries, so the search must end.
 const HANDOVERS_MAX: u32 = 2;
+/// A [short](Job::is_short) job hangs if it takes this long. A mount or a disk can do so for hours
+/// without an error.
+const HANGING_MS: i64 = 12_000;
 
 /// The tombstone of a shard is kept until all older manifests are gone.
 const TOMBSTONE_KEPT_MS: i64 = 3 * ABANDONED_S * 1000;
@@ -50,6 +53,8 @@ pub struct Archiver {
     last_read: Option<(Arc<ClusterMetadata>, i64)>,
     writers: BTreeMap<GroupId, ShardWriter>,
     jobs: BTreeMap<JobId, Purpose>,
+    /// How long each of the short ones has been running.
+    waited_ms: BTreeMap<JobId, i64>,
     last_job: u64,
     policy: Policy,
     round: u64,
@@ -100,6 +105,7 @@ impl Archiver {
             last_read: None,
             writers: BTreeMap::new(),
             jobs: BTreeMap::new(),
+            waited_ms: BTreeMap::new(),
             last_job: 0,
             policy: Policy::default(),
             round: 0,
@@ -136,10 +142,12 @@ impl Archiver {
         self.fork.as_deref()
     }
 
-    /// Whether the bucket has failed for more than a round. `None` until this node has tried it.
+    /// Whether the bucket has failed for more than a round, or a job hangs. `None` until this node
+    /// has tried the bucket.
     #[must_use]
     pub fn is_cut_off(&self) -> Option<bool> {
         match self.failing_since {
+            _ if self.is_hanging() => Some(true),
             Some(round) => (self.round > round).then_some(true),
             None => self.last_read.as_ref().map(|_| false),
         }
@@ -153,6 +161,7 @@ impl Archiver {
             Input::Done(id, result) => {
                 let outcome = result.map_err(|text| self.error = Some((self.round, text))).ok();
                 let purpose = self.jobs.remove(&id).expect("each job ends once");
+                self.waited_ms.remove(&id);
                 self.on_done(purpose, outcome, out);
             }
         }
@@ -169,8 +178,25 @@ impl Archiver {
 
     fn run(&mut self, purpose: Purpose, job: Job, out: &mut Vec<Effect>) {
         self.last_job += 1;
-        self.jobs.insert(JobId(self.last_job), purpose);
-        out.push(Effect::Run(JobId(self.last_job), job));
+        let id = JobId(self.last_job);
+        self.jobs.insert(id, purpose);
+        self.waited_ms.extend(job.is_short().then_some((id, 0)));
+        out.push(Effect::Run(id, job));
+    }
+
+    fn is_hanging(&self) -> bool {
+        self.waited_ms.values().any(|waited_ms| *waited_ms >= HANGING_MS)
+    }
+
+    fn watch_jobs(&mut self, elapsed_ms: i64) {
+        // One long round means that the whole process has stood still.
+        let counted_ms = elapsed_ms.min(HANGING_MS / 3);
+        self.waited_ms.values_mut().for_each(|waited_ms| *waited_ms += counted_ms);
+
+        if self.is_hanging() {
+            let text = "the destination or the disk of this node does not respond";
+            self.error = Some((self.round, text.to_owned()));
+        }
     }
 
     fn running(&self, is_meant: fn(&Purpose) -> bool) -> usize {
@@ -192,6 +218,7 @@ impl Archiver {
         self.policy = policy;
         self.round += 1;
         self.run_ms += elapsed_ms;
+        self.watch_jobs(elapsed_ms);
         self.forget_tombstones();
 
         // A writer belongs to one term of a leader.

@@ -141,6 +141,19 @@ pub enum Job {
     },
 }
 
+impl Job {
+    /// Whether it sends so little data that even a slow network needs only seconds.
+    pub(crate) fn is_short(&self) -> bool {
+        match self {
+            Job::ReadManifests
+            | Job::WriteManifest { .. }
+            | Job::ReadLog { .. }
+            | Job::Check { .. } => true,
+            Job::ReadRows { .. } | Job::Put { .. } | Job::Delete { .. } => false,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub enum Outcome {
     Done,

@@ -3,8 +3,9 @@
 
 use crate::driver::{Bucket, BucketError, Destination, Retention};
 use crate::{
-    Archiver, Branch, Confirmed, Effect, Fallback, Found, Header, Input, Job, LogRead, Manifest,
-    ObjectError, Outcome, Policy, ReadError, Reader, Restored, Restorer, Round, ShardState, Source,
+    Archiver, Branch, Confirmed, Effect, Fallback, Found, Header, Input, Job, JobId, LogRead,
+    Manifest, ObjectError, Outcome, Policy, ReadError, Reader, Restored, Restorer, Round,
+    ShardState, Source,
 };
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_kv::{Command, Envelope, Kv, MergeStep, PutRequest};
@@ -32,6 +33,9 @@ struct World {
     is_bucket_gone: bool,
     /// Whether it takes only manifests.
     refuses_objects: bool,
+    /// The jobs that do not end, and those of them that have begun.
+    hangs: fn(&Job) -> bool,
+    hanging: Vec<(JobId, Job)>,
     reported_gaps: usize,
     foreign: Vec<String>,
 }
@@ -72,6 +76,8 @@ impl World {
             is_time_agreed: true,
             is_bucket_gone: false,
             refuses_objects: false,
+            hangs: |_| false,
+            hanging: Vec::new(),
             reported_gaps: 0,
             foreign: Vec::new(),
         };
@@ -118,11 +124,15 @@ impl World {
                 led: [(group, term)].into(),
                 confirmed,
             };
-            let mut effects = Vec::new();
+            let earlier = self.hanging.drain(..);
+            let mut effects = Vec::from_iter(earlier.map(|(id, job)| Effect::Run(id, job)));
             self.archiver.step(self.now_ms, Input::Round(round), &mut effects);
             while let Some(effect) = effects.pop() {
                 self.reported_gaps += usize::from(matches!(effect, Effect::Gap { .. }));
-                if let Effect::Run(id, job) = effect {
+                let Effect::Run(id, job) = effect else { continue };
+                if (self.hangs)(&job) {
+                    self.hanging.push((id, job));
+                } else {
                     let result = self.execute(job);
                     self.archiver.step(self.now_ms, Input::Done(id, result), &mut effects);
                 }
@@ -201,6 +211,26 @@ fn old_objects_are_deleted_and_all_kept_moments_stay() {
     assert_eq!(world.windows_s(), [(65, 100)]);
     world.check_all_moments();
     assert_eq!(world.objects.keys().filter(|name| name.ends_with(".log")).count(), 36);
+}
+
+#[test]
+fn a_node_is_cut_off_while_its_bucket_or_its_log_hangs() {
+    let mut world = World::after(5);
+    let mut is_cut_off_after = |rounds, hangs| {
+        world.hangs = hangs;
+        world.run(rounds);
+        assert_eq!(world.archiver.is_cut_off(), Some(world.archiver.error().is_some()));
+        world.archiver.error().is_some()
+    };
+
+    assert!(!is_cut_off_after(10, |job| matches!(job, Job::WriteManifest { .. })));
+    assert!(is_cut_off_after(3, |job| matches!(job, Job::WriteManifest { .. })));
+    assert!(!is_cut_off_after(3, |_| false));
+    assert!(is_cut_off_after(13, |job| matches!(job, Job::ReadLog { .. })));
+    assert!(!is_cut_off_after(3, |_| false));
+
+    // A large object may take long.
+    assert!(!is_cut_off_after(13, |job| matches!(job, Job::Put { .. })));
 }
 
 #[test]
