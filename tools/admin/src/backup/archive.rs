@@ -214,10 +214,10 @@ impl<'a> Archive<'a> {
             return Ok(());
         }
 
-        let ends_ms = |manifest: &Manifest| -> Vec<Option<i64>> {
+        // For each keyspace with a log that has had this name.
+        let ends_ms = |manifest: &Manifest, name: &str| -> Vec<Option<i64>> {
             let needed = manifest.keyspaces().filter(|ArchivedKeyspace { declaration, .. }| {
-                (declaration.name == name || declaration.id == DEFAULT_GROUP)
-                    && declaration.level.has_leader()
+                declaration.name == name && declaration.level.has_leader()
             });
             needed.map(|keyspace| keyspace.windows.last().map(|last| last.until_ms)).collect()
         };
@@ -230,8 +230,14 @@ impl<'a> Archive<'a> {
             end_ms > Some(now_ms + (started.elapsed() + AHEAD_MAX).as_millis() as i64)
         };
 
+        let must_wait = |ends_ms: Vec<Option<i64>>| {
+            // An end that is long ago is that of a former keyspace, unless it is the newest one.
+            // Then the backup has stalled, and the next leader continues it.
+            let has_stalled = ends_ms.iter().flatten().max().is_some_and(|ms| *ms < at_ms);
+            has_stalled || ends_ms.into_iter().any(|end_ms| is_behind(end_ms) || is_ahead(end_ms))
+        };
         self.wait_while(|manifest| {
-            ends_ms(manifest).into_iter().any(|end_ms| is_behind(end_ms) || is_ahead(end_ms))
+            [name, DEFAULT_KEYSPACE].into_iter().any(|name| must_wait(ends_ms(manifest, name)))
         })
     }
 
