@@ -111,13 +111,16 @@ pub(super) fn needs_all_members(metadata: &ClusterMetadata, keyspace: &Keyspace)
     keyspace.fence_needs_all_members() || metadata.unconfirmed(awaited).next().is_some()
 }
 
+/// The names of the members that have not confirmed the restrictions of a keyspace.
+pub(super) fn late_members(cluster: &Cluster<'_>, keyspace: &Keyspace) -> String {
+    let entry = cluster.metadata.catalog.keyspaces.get(&keyspace.id);
+    let version = entry.map_or(0, |entry| entry.restrictions.version);
+    cluster.names_of(cluster.metadata.unconfirmed(version))
+}
+
 /// Why the fence of a keyspace is not complete, for the operator.
 pub(super) fn describe_delay(context: &Context<'_>, keyspace: &Keyspace) -> String {
-    let cluster = context.cluster;
-    let entry = cluster.metadata.catalog.keyspaces.get(&keyspace.id);
-    let behind = cluster.names_of(
-        cluster.metadata.unconfirmed(entry.map_or(0, |entry| entry.restrictions.version)),
-    );
+    let behind = late_members(context.cluster, keyspace);
     let name = &keyspace.name;
     if behind.is_empty() {
         format!("the shards of keyspace {name:?} were not ready in time")

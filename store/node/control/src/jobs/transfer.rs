@@ -28,6 +28,8 @@ pub const DELETED_KEPT_S: u64 = 24 * 3600;
 const REPLACED_KEPT_S: u64 = 3;
 /// The attempt is undone if requests have waited for this long. It is shorter than their timeout.
 const FENCE_MAX: Duration = Duration::from_secs(3);
+/// The job fails if a member is late for the fence of this attempt, or of a later one.
+const ATTEMPTS_WITH_LATE_MEMBER: u32 = 2;
 /// How long the runner waits until the members that respond know of the job. Their requests fail at
 /// a fence otherwise.
 pub(super) const ANNOUNCE_MAX: Duration = Duration::from_secs(2);
@@ -93,6 +95,23 @@ pub(super) fn check_members(
     }
 }
 
+/// Each attempt makes requests wait. So a member that is alive but slow gets only a few chances.
+fn after_late_fence(context: &Context<'_>, source: &Keyspace) -> Stop {
+    let cluster = context.cluster;
+    let late = fences::late_members(cluster, source);
+    let is_awaited = fences::needs_all_members(&cluster.metadata, source) && !late.is_empty();
+    if !is_awaited || context.job.epoch + 1 < ATTEMPTS_WITH_LATE_MEMBER {
+        return Stop::Again(fences::describe_delay(context, source));
+    }
+
+    Stop::Fail(format!(
+        "with the level {}, all members must respond within {} s, and these did not: {late}. \
+         `quorate status` shows slow disks and links. Repair or remove them, and try again",
+        source.level,
+        FENCE_MAX.as_secs()
+    ))
+}
+
 impl Runner for Transfer {
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
         let (source, wanted) = match self.ends.take() {
@@ -118,7 +137,7 @@ impl Runner for Transfer {
         // worse.
         let is_late = self.fenced_at.is_some_and(|at| context.now.since(at) >= FENCE_MAX);
         if is_late && !matches!(self.step, Step::Commit) {
-            return Err(Stop::Again(fences::describe_delay(context, &source)));
+            return Err(after_late_fence(context, &source));
         }
         loop {
             let before = std::mem::discriminant(&self.step);
