@@ -1,5 +1,5 @@
 // What a service needs to work with Quorate: sagas, idempotency keys, locks and sessions.
-// It needs Node.js 18 or newer, and no other package.
+// It needs Node.js 26 or newer, and no other package.
 
 /// <reference types="node" />
 

@@ -1,10 +1,6 @@
-// JSON that rounds no number. Before Node.js 21, `JSON` can neither read nor write digits as they are. So on its way,
-// such a number is a string that begins with a random marker.
-
-import { randomUUID } from "node:crypto";
+// JSON that rounds no number.
 
 const NUMBER = /^(-?)(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([-+]?\d+))?$/;
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"?|-?\d[-+.\deE]*/g;
 
 export class Decimal {
   constructor(text) {
@@ -39,23 +35,17 @@ function fitsNumber(text) {
 }
 
 export function parse(text) {
-  const marker = randomUUID();
-  const marked = text.replace(STRING_OR_NUMBER, (token) => (NUMBER.test(token) && !fitsNumber(token) ? `"${marker}${token}"` : token));
-  if (marked === text) return JSON.parse(text);
-  return JSON.parse(marked, (_, value) => {
-    if (typeof value !== "string" || !value.startsWith(marker)) return value;
-    const digits = value.slice(marker.length);
-    return isInteger(digits) ? BigInt(digits) : new Decimal(digits);
+  return JSON.parse(text, (_, value, { source }) => {
+    if (typeof value !== "number" || fitsNumber(source)) return value;
+    return isInteger(source) ? BigInt(source) : new Decimal(source);
   });
 }
 
 export function stringify(value) {
-  const marker = randomUUID();
-  const text = JSON.stringify(value ?? null, function (key, converted) {
+  return JSON.stringify(value ?? null, function (key, converted) {
     if (typeof converted === "number" && !Number.isFinite(converted)) throw new TypeError(`JSON has no form for ${converted}`);
     // `converted` is the result of `toJSON`.
     const original = this[key];
-    return typeof original === "bigint" || original instanceof Decimal ? `<${marker}${original}${marker}>` : converted;
+    return typeof original === "bigint" || original instanceof Decimal ? JSON.rawJSON(String(original)) : converted;
   });
-  return text.replaceAll(`"<${marker}`, "").replaceAll(`${marker}>"`, "");
 }

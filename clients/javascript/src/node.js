@@ -2,7 +2,6 @@
 
 import http from "node:http";
 import https from "node:https";
-import { urlToHttpOptions } from "node:url";
 import { QuorateError } from "./errors.js";
 
 const IDLE_CONNECTIONS_MAX = 32;
@@ -28,10 +27,8 @@ export class Node {
 
   /** Sends a request once. Without a complete response, it throws a `QuorateError` with the status 0. */
   async send(method, path, headers, body, timeoutMs) {
-    // Given a URL, `https.request` of Node.js 18 ignores `path`.
-    const { hostname, port } = urlToHttpOptions(this.#url);
     const all = { "content-length": body.length, ...headers };
-    const request = this.#protocol.request({ hostname, port, method, path, headers: all, agent: this.#agent });
+    const request = this.#protocol.request(this.#url, { method, path, headers: all, agent: this.#agent });
     let mayBeSent = false;
     let timer;
     request.on("socket", (socket) => {
