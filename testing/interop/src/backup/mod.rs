@@ -18,7 +18,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     empty_dir(&dir)?;
     let mut python = launcher::python(
         root,
-        Libraries::install(&root.join("target/backup/libraries"), &["redis==6.4.0"], &[])?.python(),
+        Libraries::install(&root.join("target/backup/libraries"), &["redis==8.2.1"], &[])?.python(),
     );
     python.arg(root.join("testing/interop/src/backup/trial.py"));
     python.arg(quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?);

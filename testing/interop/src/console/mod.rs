@@ -9,7 +9,7 @@ use std::process::Command;
 use xtask::{binary, packages, steps};
 
 const LIBRARIES: [&str; 4] =
-    ["puppeteer-core@23.11.1", "axe-core@4.10.2", "typescript@5.9.3", "uplot@1.6.32"];
+    ["puppeteer-core@26.3.0", "axe-core@4.14.2", "typescript@7.1.2", "uplot@1.6.32"];
 const PAGES: &str = "server/management/console";
 /// The files of the chart library among the pages, and in its package.
 const EMBEDDED: [(&str, &str); 4] = [

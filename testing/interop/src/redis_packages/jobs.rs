@@ -9,7 +9,7 @@ use xtask::packages;
 /// How often each server is measured, in turn.
 const ROUNDS: usize = 3;
 const TITLES: [&str; 2] = ["Redis, `appendfsync always`", "Quorate, one node"];
-pub const PACKAGES: [&str; 2] = ["bullmq@6.7.12", "ioredis@6.2.0"];
+pub const PACKAGES: [&str; 2] = ["bullmq@6.9.14", "ioredis@6.2.0"];
 
 /// Prints a Markdown table.
 ///

@@ -20,13 +20,13 @@ const PYTHON: [&str; 15] = [
     "python-redis-lock==4.0.1",
     "pottery==3.0.1",
     "dramatiq==2.2.1",
-    "huey==3.5.5",
+    "huey==3.6.3",
     "rq==3.1.0",
     "celery==5.7.0",
-    "saq==0.26.4",
+    "saq==0.26.5",
     "aiocache==0.12.3",
     "flask-caching==2.5.1",
-    "apscheduler==3.11.3",
+    "apscheduler==3.11.4",
     "django-redis==7.0.0",
 ];
 /// arq requires redis-py 5, but works with the version above. pip would refuse to install both.
@@ -34,26 +34,26 @@ const ARQ: [&str; 2] = ["--no-deps", "arq==0.28.0"];
 const JAVASCRIPT: [&str; 19] = [
     "ioredis@6.2.0",
     "redis@6.4.0",
-    "rate-limiter-flexible@11.6.2",
-    "rate-limit-redis@6.0.1",
+    "rate-limiter-flexible@11.10.0",
+    "rate-limit-redis@6.0.2",
     "redlock@4.2.0",
-    "redis-semaphore@5.8.0",
+    "redis-semaphore@6.0.0",
     "bottleneck@2.19.5",
-    "bullmq@6.7.12",
+    "bullmq@6.9.14",
     "bull@4.16.5",
     "bee-queue@2.0.0",
-    "node-resque@9.7.1",
+    "node-resque@9.8.0",
     "rsmq@0.12.4",
-    "keyv@5.6.0",
-    "@keyv/redis@5.1.6",
-    "connect-redis@9.0.0",
+    "keyv@6.3.0",
+    "@keyv/redis@6.3.0",
+    "connect-redis@11.0.0",
     "graphql-redis-subscriptions@2.7.0",
     "socket.io@4.8.4",
     "socket.io-client@4.8.4",
     "@socket.io/redis-adapter@8.3.0",
 ];
 /// A client of Redis Cluster with its own rules for commands that go to all primaries.
-const GLIDE: &str = "valkey-glide-sync==2.6.0";
+const GLIDE: &str = "valkey-glide-sync==2.7.0";
 /// The functions in `packages.py` that the short form runs, and what they need.
 const SMOKE: ([&str; 3], [&str; 2]) =
     (["redis_py", "redis_py_cache", "rq"], ["redis==8.2.1", "rq==3.1.0"]);

@@ -7,7 +7,7 @@ use crate::libraries::Libraries;
 use std::path::{Path, PathBuf};
 use xtask::{binary, packages, steps};
 
-const PYTHON: [&str; 2] = ["redis==8.2.1", "valkey-glide-sync==2.6.0"];
+const PYTHON: [&str; 2] = ["redis==8.2.1", "valkey-glide-sync==2.7.0"];
 const JAVASCRIPT: [&str; 2] = ["ioredis@6.2.0", "redis@6.4.0"];
 
 /// # Errors

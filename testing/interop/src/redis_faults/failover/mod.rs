@@ -20,7 +20,7 @@ use std::process::Command;
 use xtask::interop::EXIT_SKIPPED;
 use xtask::packages;
 
-const PYTHON: [&str; 2] = ["redis==8.2.1", "valkey-glide-sync==2.6.0"];
+const PYTHON: [&str; 2] = ["redis==8.2.1", "valkey-glide-sync==2.7.0"];
 const JAVASCRIPT: [&str; 2] = ["ioredis@6.2.0", "redis@6.4.0"];
 const DIR: &str = "target/redis-failover";
 const TIMING: &str = "election-timeout = 1000\n";
