@@ -29,6 +29,7 @@ const FOR_SERVERS: [&str; 3] = ["tokio", "quorate-processes", "quorate-redis-ora
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let is_full = is_full(arguments)?;
     steps::require_clippy()?;
+    packages::need_node()?;
     let ci = Ci { root, programs: binary::dir(root, Some(PROFILE)) };
     let mut report = Report::default();
     let installation = thread::spawn(install_programs);
@@ -198,9 +199,7 @@ impl Ci<'_> {
 fn install_programs() {
     // Tests use the first four; the others create networks for fault injection.
     packages::offer(&["etcd-client", "redis-server", "postgresql", "curl", "iproute2", "nftables"]);
-    for package in
-        ["python3-pip", "python3-venv", "npm", "faketime", "prometheus", "chromium", "tcl"]
-    {
+    for package in ["python3-pip", "python3-venv", "faketime", "prometheus", "chromium", "tcl"] {
         packages::offer(&[package]);
     }
     for package in [conda::REDIS, conda::VALKEY] {

@@ -5,6 +5,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+/// The oldest major version of Node.js that the JavaScript client and the trials support.
+const NODE_VERSION_MIN: u32 = 26;
+
 /// A package, and how to check that it is installed.
 struct Package {
     name: &'static str,
@@ -18,7 +21,7 @@ enum Sign {
     Exists(&'static str),
 }
 
-const PACKAGES: [Package; 22] = [
+const PACKAGES: [Package; 21] = [
     Package { name: "valgrind", sign: Sign::Runs(&["valgrind", "--version"]) },
     Package { name: "strace", sign: Sign::Runs(&["strace", "-V"]) },
     Package { name: "faketime", sign: Sign::Runs(&["faketime", "--version"]) },
@@ -36,7 +39,6 @@ const PACKAGES: [Package; 22] = [
     Package { name: "redis-server", sign: Sign::Runs(&["redis-server", "--version"]) },
     Package { name: "redis-tools", sign: Sign::Runs(&["redis-benchmark", "--version"]) },
     Package { name: "tcl", sign: Sign::Exists("/usr/bin/tclsh") },
-    Package { name: "npm", sign: Sign::Runs(&["npm", "--version"]) },
     Package {
         name: "postgresql",
         sign: Sign::Runs(&["sh", "-c", "ls /usr/lib/postgresql/*/bin/pg_ctl"]),
@@ -103,6 +105,22 @@ pub fn offer(names: &[&str]) {
     if let Err(reason) = need(names) {
         println!("some checks are skipped: {reason}");
     }
+}
+
+/// Checks the version of Node.js. It installs nothing, because Debian's package is too old.
+///
+/// # Errors
+/// If `node` is missing or too old.
+pub fn need_node() -> Result<(), String> {
+    let output = Command::new("node").arg("--version").output();
+    let version = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
+    let major =
+        version.ok().and_then(|text| text.strip_prefix('v')?.split('.').next()?.parse().ok());
+
+    if major.is_some_and(|major: u32| major >= NODE_VERSION_MIN) {
+        return Ok(());
+    }
+    Err(format!("install Node.js {NODE_VERSION_MIN} or newer: see https://nodejs.org/en/download"))
 }
 
 fn install(names: &[&str]) -> Result<(), String> {

@@ -16,11 +16,7 @@ impl Libraries {
     /// # Errors
     /// What could not be installed.
     pub fn install(dir: &Path, python: &[&str], javascript: &[&str]) -> Result<Libraries, String> {
-        packages::need(if javascript.is_empty() {
-            &["python3-venv"]
-        } else {
-            &["python3-venv", "npm"]
-        })?;
+        packages::need(&["python3-venv"])?;
         fs::create_dir_all(dir)
             .map_err(|error| format!("cannot make {}: {error}", dir.display()))?;
         let libraries = Libraries { dir: dir.to_owned() };
@@ -38,6 +34,7 @@ impl Libraries {
         if javascript.is_empty() {
             return Ok(libraries);
         }
+        packages::need_node()?;
         let install = ["install", "--silent", "--no-audit", "--no-fund", "--prefix"];
         steps::run(Command::new("npm").args(install).arg(dir).args(javascript))?;
         Ok(libraries)

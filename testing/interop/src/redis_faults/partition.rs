@@ -7,6 +7,7 @@
 
 use super::MEMBERS;
 use crate::cluster::empty_dir;
+use crate::libraries::Libraries;
 use crate::namespaces::{self, INSIDE};
 use crate::network::{self, address};
 use serde_json::Value;
@@ -15,10 +16,10 @@ use std::ffi::OsString;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 use xtask::interop::EXIT_SKIPPED;
-use xtask::{binary, packages, steps};
+use xtask::{binary, packages};
 
 const REDIS_PY: &str = "redis==8.2.1";
 const IOREDIS: &str = "ioredis@6.2.0";
@@ -85,14 +86,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 }
 
 fn install(dir: &Path) -> Result<(), String> {
-    packages::need(&["redis-tools", "python3-venv", "npm"])?;
-    fs::create_dir_all(dir).map_err(|source| format!("cannot make {}: {source}", dir.display()))?;
-    let python = python(dir);
-    if !python.exists() {
-        steps::run(Command::new("python3").args(["-m", "venv"]).arg(dir.join("environment")))?;
-    }
-    steps::run(Command::new(python).args(["-m", "pip", "--quiet", "install", REDIS_PY]))?;
-    steps::run(Command::new("npm").args(["install", "--silent", "--prefix"]).arg(dir).arg(IOREDIS))
+    packages::need(&["redis-tools"])?;
+    Libraries::install(dir, &[REDIS_PY], &[IOREDIS]).map(drop)
 }
 
 fn python(libraries: &Path) -> PathBuf {
