@@ -10,14 +10,14 @@ concurrency:
   group: ci-${{ github.ref }}
   cancel-in-progress: true
 env:
-  RUSTUP_TOOLCHAIN: "1.90"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   linux:
     runs-on: ubuntu-24.04
     # The tests install Debian packages, and create network namespaces.
     container:
-      image: rust:1.90-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     timeout-minutes: 90
     steps:
@@ -26,6 +26,9 @@ jobs:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

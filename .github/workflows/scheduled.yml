@@ -7,7 +7,7 @@ on:
 permissions:
   contents: read
 env:
-  RUSTUP_TOOLCHAIN: "1.90"
+  RUSTUP_TOOLCHAIN: "1.100"
   CARGO_INCREMENTAL: "0"
 
 jobs:
@@ -77,7 +77,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The tests install Debian packages, and create network namespaces and control groups.
     container:
-      image: rust:1.90-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns=host
     timeout-minutes: 300
     steps:
@@ -86,11 +86,14 @@ jobs:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: apt-get update && apt-get install -y --no-install-recommends etcd-client iproute2 nftables nodejs postgresql redis-server
+      - run: apt-get update && apt-get install -y --no-install-recommends etcd-client iproute2 nftables postgresql redis-server
       - run: cargo xtask ${{ matrix.command }}
       - if: failure() && matrix.command == 'fuzz'
         uses: actions/upload-artifact@v6

@@ -4,11 +4,11 @@
 
 mod commands;
 
-use quorate_allocator as _;
 use quorate_command::output;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    quorate_allocator::configure();
     output::end_with_reader();
     commands::Cli::read().run().unwrap_or_else(|failure| failure.report())
 }

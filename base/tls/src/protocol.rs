@@ -91,6 +91,7 @@ impl Protocol {
     }
 
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
+        #[expect(deprecated, reason = "`ring` has no post-quantum key exchange: see the limits")]
         let mut provider = ring::default_provider();
         if !self.suites.is_empty() {
             provider.cipher_suites.retain(|suite| {

@@ -1,4 +1,4 @@
-//! The memory allocator of the binary. A program gets it with `use quorate_allocator as _;`.
+//! The memory allocator of the binary. A program gets it by calling [`configure`].
 //!
 //! Many small buffers are allocated on one thread and freed on another, for which the system's
 //! allocator takes locks.
@@ -10,3 +10,11 @@
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Makes the allocator return free memory to the system after one second. Call it before other
+/// threads start.
+///
+/// By default, mimalloc waits four times as long, and a node under load takes a fifth more memory.
+pub fn configure() {
+    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_mult, 1);
+}

@@ -260,7 +260,8 @@ impl Memory {
     fn measure_process(&self) -> ProcessMemory {
         let mut process = self.read_process();
         if self.is_return_due(process) {
-            return_free_memory();
+            // The allocator returns all its free memory to the system.
+            mimalloc::collect(true);
             process = self.read_process();
         }
 
@@ -353,14 +354,6 @@ impl Memory {
         let headroom_bytes = self.0.headroom_bytes.load(Relaxed);
         free_bytes.min(usize::try_from(headroom_bytes).unwrap_or(usize::MAX))
     }
-}
-
-/// Makes the allocator return its free memory to the system. mimalloc does that before it lets an
-/// allocation fail; its function for the same needs unsafe code.
-fn return_free_memory() {
-    let mut impossible = Vec::<u8>::new();
-    let _ = impossible.try_reserve_exact(usize::MAX / 4);
-    std::hint::black_box(impossible);
 }
 
 impl MemoryMeter for Memory {

@@ -44,7 +44,7 @@ impl Seal {
     }
 
     pub fn close(&self, name: &str, content: &[u8]) -> Vec<u8> {
-        let mut block = lz4_flex::compress_prepend_size(content);
+        let mut block = lz4_flex::block::compress_prepend_size(content);
         let Some(secret) = &self.secret else {
             block.extend(self.checksum(name, &block));
             return block;
@@ -77,7 +77,7 @@ impl Seal {
         // `decompress` would zero its buffer byte by byte, because this crate is optimized for
         // size.
         let mut content = vec![0; len];
-        (lz4_flex::decompress_into(block, &mut content).ok()? == len).then(|| content.into())
+        (lz4_flex::block::decompress_into(block, &mut content).ok()? == len).then(|| content.into())
     }
 }
 
