@@ -112,7 +112,6 @@ impl Read for Merged<'_> {
 }
 
 /// The rows of `base` after `changes` (`None` deletes a row). Both are walked in `direction`.
-#[must_use]
 pub fn changed<'a>(base: Rows<'a>, changes: Changes<'a>, direction: Direction) -> Rows<'a> {
     Box::new(ChangedRows { base: base.peekable(), changes: changes.peekable(), direction })
 }

@@ -103,7 +103,7 @@ mod tests {
         let both = [name(b"first"), name(b"last")].concat();
         assert_eq!(common_name(&both).as_deref(), Some("last"));
         for len in 0..both.len() {
-            let expect = Some("first").filter(|_| len >= name(b"first").len());
+            let expect = (len >= name(b"first").len()).then_some("first");
             assert_eq!(common_name(&both[..len]).as_deref(), expect, "truncated at {len}");
         }
         assert_eq!(common_name(&name(&[0xff])), None);

@@ -25,42 +25,51 @@ macro_rules! newtype {
 newtype!(
     /// A member of the cluster. Never 0, and never reused for another member; 0 means "none" in
     /// messages.
-    NodeId(u64), "{:x}"
+    NodeId(u64),
+    "{:x}"
 );
 newtype!(
     /// A cluster, generated when it is created. A node rejects peers and data directories of
     /// another cluster.
-    ClusterId(u64), "{:x}"
+    ClusterId(u64),
+    "{:x}"
 );
 newtype!(
     /// A data directory of a member, generated when it is created. 0 means "none".
-    DirectoryId(u64), "{:x}"
+    DirectoryId(u64),
+    "{:x}"
 );
 newtype!(
     /// One Raft group: a replicated log and the state machine that it feeds.
-    GroupId(u32), "{}"
+    GroupId(u32),
+    "{}"
 );
 newtype!(
     /// Raft's term: a logical clock of leaderships. 0 is before any election.
-    Term(u64), "{}"
+    Term(u64),
+    "{}"
 );
 newtype!(
     /// A position in one group's log. The first entry has index 1; 0 is the empty log.
-    LogIndex(u64), "{}"
+    LogIndex(u64),
+    "{}"
 );
 newtype!(
     /// A version of one keyspace's whole store. An empty store is at 1; each changing transaction
     /// adds 1.
-    Revision(i64), "{}"
+    Revision(i64),
+    "{}"
 );
 newtype!(
     /// A lease's id; any non-zero number, chosen by the client or by the server.
-    LeaseId(i64), "{:016x}"
+    LeaseId(i64),
+    "{:016x}"
 );
 
 newtype!(
     /// A client's session: the log position of the entry that opened it.
-    SessionId(u64), "{:x}"
+    SessionId(u64),
+    "{:x}"
 );
 
 impl LogIndex {

@@ -143,11 +143,9 @@ impl Keyspace {
             (Content::Counter, reply) => number(reply).map(ReadResult::Total),
             (Content::CounterByRegion, Reply::Array(pairs)) => {
                 let count = |region: &'static str| {
-                    let is_of_region = |pair: &&[Reply]| pair[0] == Reply::text(region);
-                    pairs
-                        .chunks_exact(2)
-                        .find(is_of_region)
-                        .map_or(Some(0), |pair| number(&pair[1]))
+                    let mut counts = pairs.as_chunks().0.iter();
+                    let found = counts.find(|[name, _]| *name == Reply::text(region));
+                    found.map_or(Some(0), |[_, count]| number(count))
                 };
                 let counts = REGIONS.into_iter().map(count).collect::<Option<Vec<_>>>()?;
                 counts.try_into().ok().map(ReadResult::ByRegion)

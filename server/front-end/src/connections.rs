@@ -81,7 +81,7 @@ impl Connections {
     pub fn enter(&self, accounts: &Arc<Accounts>, needs_login: bool) -> Option<Connection> {
         let shared = &self.0;
         let more = |open| (open < shared.max).then_some(open + 1);
-        let has_room = shared.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok();
+        let has_room = shared.open.try_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok();
         // A connection that is closed counts for another moment.
         if has_room
             || self.open() < shared.max + CLOSING_MAX && accounts.close_anonymous(PortKind::Http)

@@ -6,7 +6,6 @@
 //! this one.
 
 #![forbid(unsafe_code)]
-#![expect(clippy::result_large_err, reason = "an error is the response for the client")]
 
 mod audit_log;
 mod backup;

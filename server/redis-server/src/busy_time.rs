@@ -33,7 +33,7 @@ pub(crate) struct BusyTime {
 /// Whether `until` has passed. Then it moves a second ahead.
 fn once_per_second(until: &AtomicU64, now_us: u64) -> bool {
     until
-        .fetch_update(Relaxed, Relaxed, |until| (until <= now_us).then_some(now_us + SECOND_US))
+        .try_update(Relaxed, Relaxed, |until| (until <= now_us).then_some(now_us + SECOND_US))
         .is_ok()
 }
 

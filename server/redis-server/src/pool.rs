@@ -126,6 +126,6 @@ impl Pool {
         let chosen = |work: usize| choose(left.saturating_sub(work), work);
 
         let work = &self.held.0[Purpose::Work as usize];
-        chosen(work.fetch_update(Relaxed, Relaxed, |work| Some(work + chosen(work)?)).ok()?)
+        chosen(work.try_update(Relaxed, Relaxed, |work| Some(work + chosen(work)?)).ok()?)
     }
 }

@@ -50,7 +50,12 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         [&page[..len], PAGE_END].concat()
     };
     let files = repository::files("store/disk/backup/fixtures", "etcd-");
-    files.iter().map(|file| file.chunks_exact(PAGE_LEN_BYTES).flat_map(short).collect()).collect()
+    files
+        .iter()
+        .map(|file| {
+            file.as_chunks::<PAGE_LEN_BYTES>().0.iter().flat_map(|page| short(page)).collect()
+        })
+        .collect()
 }
 
 pub(crate) fn words() -> Vec<String> {

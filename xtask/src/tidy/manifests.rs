@@ -7,6 +7,8 @@ use crate::tree::{File, Tree};
 
 /// The only crate that may have unsafe code (ADR 91).
 const UNSAFE_MANIFEST: &str = "store/data/lua-stack/Cargo.toml";
+/// Cargo cannot change a single inherited lint, so these crates list their own.
+const WITH_OWN_LINTS: [&str; 2] = [UNSAFE_MANIFEST, "testing/testkit/Cargo.toml"];
 
 pub fn check(tree: &Tree) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -21,7 +23,8 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
         };
         let flag = |table: &str, key: &str| manifest.get(table)?.get(key)?.as_bool();
         let must_be_safe = file.path != UNSAFE_MANIFEST;
-        if must_be_safe && flag("lints", "workspace") != Some(true) {
+        let must_inherit = !WITH_OWN_LINTS.contains(&file.path.as_str());
+        if must_inherit && flag("lints", "workspace") != Some(true) {
             found.push(Violation::new(&file.path, 0, "lacks `[lints] workspace = true`"));
         }
         if manifest.contains_key("workspace") && lints(&manifest) != main.as_ref().and_then(lints) {

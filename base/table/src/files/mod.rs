@@ -144,7 +144,6 @@ impl<F: SortedFile> FileSet<F> {
     }
 
     /// The rows with these keys. The iterator keeps its files.
-    #[must_use]
     pub fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'static> {
         match self.tables.get(&table) {
             Some(stack) => stack.range(keys, direction),

@@ -41,8 +41,7 @@ fn is_response_to_lose(bytes: &[u8], lose: &AtomicUsize) -> bool {
     let mut rest = bytes;
     while let Some((head, body)) = rest.split_at_checked(9) {
         if head[3] == 0 {
-            return lose
-                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+            return lose.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
                 == Ok(1);
         }
         let len = usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);

@@ -166,6 +166,7 @@ impl Ingest {
     ///
     /// # Panics
     /// If the runtime has ended before.
+    #[expect(clippy::result_large_err, reason = "it returns only once")]
     pub async fn finish(mut self) -> Result<(), Undelivered> {
         self.shared.expect_no_more();
         (&mut self.sending).await.expect("it ends by itself, and the runtime with all its tasks")
@@ -244,6 +245,7 @@ fn met(merge: Merge, old: f64, new: f64) -> f64 {
 }
 
 /// Sends the collected scores until no more come, or the leaderboard rejects them.
+#[expect(clippy::result_large_err, reason = "it returns only once")]
 async fn send(board: Leaderboard, shared: Arc<Shared>) -> Result<(), Undelivered> {
     while let Some((mut scores, given)) = shared.next().await {
         // New scores can be collected during the call.

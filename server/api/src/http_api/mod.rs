@@ -1,8 +1,6 @@
 //! HTTP besides gRPC: the JSON API, health checks, version, metrics, status, keys, leaderboards,
 //! sagas, idempotency keys and rate limits.
 
-#![expect(clippy::result_large_err, reason = "an error is the response for the client")]
-
 mod access;
 mod commands;
 mod keys;

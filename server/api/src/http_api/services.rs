@@ -30,7 +30,6 @@ pub(super) const PREFIXES: [&str; 3] = [sagas::PATH, idempotency::PREFIX, limits
 const SAGA_KEYS: &str = "sagas/";
 
 /// Checks that the client may access the keys that start with `keys`.
-#[expect(clippy::result_large_err, reason = "an error is the response for the client")]
 fn permit(home: &Home, method: &Method, keys: &str) -> Result<(), Response> {
     let range = KeyRange::prefix(keys.as_bytes());
     let need = if method.is_safe() { Need::Read(&range) } else { Need::Write(&range) };

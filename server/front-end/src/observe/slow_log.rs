@@ -113,7 +113,7 @@ impl Limit {
 
     fn take_at(&self, now_ms: u64) -> Option<u64> {
         let due = |next_at_ms| (now_ms >= next_at_ms).then_some(now_ms + millis(INTERVAL));
-        if self.next_at_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, due).is_err() {
+        if self.next_at_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, due).is_err() {
             self.suppressed.fetch_add(1, Ordering::Relaxed);
             return None;
         }

@@ -14,8 +14,6 @@
 //!
 //! Source: ADR 55.
 
-#![expect(clippy::result_large_err, reason = "an error is the response for the client")]
-
 pub use crate::access::Right;
 use crate::access::{Principal, Proof, scope};
 use crate::call_error::CallError;

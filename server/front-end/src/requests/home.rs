@@ -108,7 +108,6 @@ impl Home {
     ///
     /// # Errors
     /// The response, if not.
-    #[expect(clippy::result_large_err, reason = "an error is the response for the client")]
     pub fn check_space(&self, len_bytes: usize) -> Result<(), Response> {
         let keyspace = &self.served.keyspace;
         let view = keyspace.local_view();

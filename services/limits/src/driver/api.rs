@@ -1,7 +1,5 @@
 //! Rate limits as JSON: `/v1/limits/DOMAIN`, as described in `docs/using/rate-limits.md`.
 
-#![expect(clippy::result_large_err, reason = "an error is the response for the client")]
-
 mod routes;
 
 pub use routes::{Action, ROUTES};

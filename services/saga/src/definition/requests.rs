@@ -134,7 +134,7 @@ impl Step {
     /// `known` says whether a placeholder has a value when the step starts.
     pub(super) fn check_requests(&self, known: impl Fn(&str) -> bool) -> Result<(), StepProblem> {
         self.replies.as_deref().map_or(Ok(()), check_broker)?;
-        let call = Some(&self.call).filter(|_| self.kind != Kind::Wait);
+        let call = (self.kind != Kind::Wait).then_some(&self.call);
         for (url, method) in [(call, self.method), (self.undo.as_ref(), self.undo_method)] {
             url.map_or(Ok(()), |url| check_url(url))?;
             if method.is_some() && url.is_none_or(|url| is_broker(url)) {

@@ -163,7 +163,6 @@ fn denied(right: Right, name: &str) -> Response {
     json_error(ErrorCode::PermissionDenied, &text)
 }
 
-#[expect(clippy::result_large_err, reason = "the caller returns the response at once")]
 fn permit(sagas: &Sagas, right: Right, name: &str) -> Result<(), Response> {
     if sagas.client.may(right, name) { Ok(()) } else { Err(denied(right, name)) }
 }
@@ -299,7 +298,6 @@ async fn define(sagas: &Sagas, name: &str, body: &[u8]) -> Response {
 
 /// Checks that the services are in the keyspace of the request. The permissions of another one do
 /// not apply to them.
-#[expect(clippy::result_large_err, reason = "the caller returns the response at once")]
 fn own_services(sagas: &Sagas) -> Result<(), Response> {
     let text = "the services of all keyspaces are set in the default keyspace, by an operator";
     if sagas.caller.services.is_own { Ok(()) } else { Err(invalid(text.to_owned())) }

@@ -235,9 +235,12 @@ pub(crate) fn conflict(command: &Command) -> Option<&'static str> {
         _ if spec.is_read() => return None,
         // Restoring a backup writes the rules in this way.
         _ if spec.group == Group::Hash && declares_leaderboard(spec.name, command.arguments()) => {
-            let mut rules =
-                command.arguments()[2..].chunks_exact(2).filter(|pair| pair[0] == RULES_FIELD);
-            let merges = spec.name == "hset" && rules.all(|pair| rules_merge(&pair[1]));
+            let mut rules = command.arguments()[2..]
+                .as_chunks()
+                .0
+                .iter()
+                .filter(|[field, _]| *field == RULES_FIELD);
+            let merges = spec.name == "hset" && rules.all(|[_, value]| rules_merge(value));
             return (!merges).then_some(LEADERBOARD);
         }
         "setbit" if parse_integer(&command.arguments()[2]) >= Some(BITS_MAX.into()) => {

@@ -356,7 +356,7 @@ impl Writer<'_> {
         self.put(
             key,
             Kind::Hash,
-            pairs.chunks_exact(2).map(|pair| (&pair[0][..], bytes(&pair[1]))),
+            pairs.as_chunks().0.iter().map(|[field, value]| (&field[..], bytes(value))),
         );
     }
 
@@ -416,8 +416,8 @@ impl Writer<'_> {
         let wanted = [("incr", Combine::Sum), ("gt", Combine::Max), ("lt", Combine::Min)]
             .into_iter()
             .find(|(name, _)| has(name));
-        let pairs = arguments[options.clone().count()..].chunks_exact(2);
-        let pairs = pairs.map(|pair| (&pair[1][..], score(&pair[0])));
+        let pairs = arguments[options.clone().count()..].as_chunks().0.iter();
+        let pairs = pairs.map(|[text, member]| (&member[..], score(text)));
         let (key, combine) = self.sorted_set(key);
         bug!(
             BEST_SCORE_REPLACED,

@@ -128,8 +128,7 @@ proptest! {
                 }
                 _ => prop_assert_eq!(sut.send_request(&["HGET", "k", &field]), model.get(&field).map_or(Reply::Null, bulk)),
             }
-            let pairs: Vec<_> = model.iter().map(|(field, value)| format!("{field}={value}")).collect();
-            let mut sorted = pairs.clone();
+            let mut sorted: Vec<_> = model.iter().map(|(field, value)| format!("{field}={value}")).collect();
             sorted.sort();
             prop_assert_eq!(texts(&sut.send_request(&["HGETALL", "k"])), sorted);
             prop_assert_eq!(sut.send_request(&["HLEN", "k"]), Reply::count(model.len()));

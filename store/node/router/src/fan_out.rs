@@ -375,9 +375,9 @@ fn scan(
         return Err(page(0, Vec::new()));
     }
     let count =
-        arguments[2..].chunks_exact(2).rfind(|option| option[0].eq_ignore_ascii_case(b"count"));
+        arguments[2..].as_chunks().0.iter().rfind(|[name, _]| name.eq_ignore_ascii_case(b"count"));
     let count = count
-        .and_then(|option| usize::try_from(parse_integer(&option[1])?).ok())
+        .and_then(|[_, count]| usize::try_from(parse_integer(count)?).ok())
         .unwrap_or(SCAN_COUNT);
 
     let commands = shards.iter().map(|shard| (*shard, command.clone())).collect();

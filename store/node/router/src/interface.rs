@@ -59,7 +59,7 @@ impl Routing {
     /// Returns true at most once in each `interval`, among all routers.
     pub(crate) fn is_refresh_due(&self, now: Time, interval: Duration) -> bool {
         let next = |at| (at == 0 || now.since(Time(at)) >= interval).then_some(now.0);
-        self.refreshed_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+        self.refreshed_at.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 
     /// The catalog has changed. `shards` are known to exist, and this node can send requests to the

@@ -151,7 +151,7 @@ impl Rpc {
             }
         });
         // Closes the request stream of a method that takes one message.
-        Ok((Some(sender).filter(|_| method.is_client_streaming()), incoming))
+        Ok((method.is_client_streaming().then_some(sender), incoming))
     }
 
     async fn grpc(&self) -> Result<Grpc<Channel>, String> {

@@ -66,7 +66,7 @@ fn histories_of_one_client_are_legal_unless_results_are_changed() {
                 let options = Objects { processes: 1, keys, domain, ..Objects::new(kind, seed) };
                 let history = objects(&options);
                 assert!(is_legal_in_turn(kind, &history), "{options:?}");
-                let mut bad = history.clone();
+                let mut bad = history;
                 if !mutate(&mut bad, &mut Rng::new(seed)).is_empty() {
                     spoiled += 1;
                     found += usize::from(!is_legal_in_turn(kind, &bad));

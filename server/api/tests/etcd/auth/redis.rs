@@ -54,10 +54,7 @@ async fn a_user_lists_and_compares_only_keys_with_a_permitted_prefix() {
         r#"["EVAL","return redis.call('keys','*')",0]"#,
         r#"{"compare":[],"success":[["SCAN",0]]}"#,
     ] {
-        let listed = crate::json_api::send(guarded.front.address, line, &header, body)
-            .await
-            .body
-            .to_string();
+        let listed = crate::json_api::send(guarded.front.address, line, &header, body).await.body;
         assert!(listed.contains("a1") && !listed.contains("z1"), "{body}: {listed}");
     }
     for (read, written, status) in [("a", "b", 200), ("z", "b", 403), ("a", "z", 403)] {

@@ -17,7 +17,11 @@ pub(crate) fn put_all(edit: &mut Edit<'_>, name: &str) -> Result<usize, Failure>
     }
     let key = edit.argument(1).clone();
     edit.view().hash(&key)?;
-    let pairs = edit.arguments[2..].chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone()));
+    let pairs = edit.arguments[2..]
+        .as_chunks()
+        .0
+        .iter()
+        .map(|[field, value]| (field.clone(), value.clone()));
     let pairs = pairs.collect();
     Ok(edit.make(Change::PutFields { key, pairs }).count)
 }

@@ -298,7 +298,8 @@ pub(crate) fn hsetex(edit: &mut Edit<'_>) -> CommandResult {
         return Ok(Reply::flag(false));
     }
 
-    let pairs = args.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+    let pairs =
+        args.as_chunks().0.iter().map(|[field, value]| (field.clone(), value.clone())).collect();
     match expiry {
         Some(Expiry::At(at_ms)) if at_ms <= edit.now.0 => {
             // Subscribers see both changes.

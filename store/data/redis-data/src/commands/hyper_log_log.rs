@@ -141,7 +141,7 @@ impl Registers {
         match sparse {
             Some(body) => out.extend(body),
             None => {
-                for group in self.values.chunks_exact(4) {
+                for group in self.values.as_chunks::<4>().0 {
                     let group =
                         group.iter().rev().fold(0u32, |all, value| all << 6 | u32::from(*value));
                     out.extend_from_slice(&group.to_le_bytes()[..3]);

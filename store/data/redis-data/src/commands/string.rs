@@ -179,7 +179,7 @@ fn pairs<'a>(
     if arguments.len().is_multiple_of(2) {
         return Err(Failure::wrong_count(name));
     }
-    Ok(arguments[1..].chunks_exact(2).map(|pair| (&pair[0], &pair[1])))
+    Ok(arguments[1..].as_chunks().0.iter().map(|[key, value]| (key, value)))
 }
 
 pub(crate) fn mset(edit: &mut Edit<'_>) -> CommandResult {

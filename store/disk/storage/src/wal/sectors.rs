@@ -55,7 +55,7 @@ pub(super) fn decode(sectors: &[u8], len_bytes: usize) -> Vec<u8> {
 /// Whether each whole sector is empty, or as some write to this place has left it.
 pub(super) fn are_undamaged(sectors: &[u8], offset: u64) -> bool {
     let offsets = (offset..).step_by(SECTOR_BYTES);
-    sectors.chunks_exact(SECTOR_BYTES).zip(offsets).all(|(sector, offset)| {
+    sectors.as_chunks::<SECTOR_BYTES>().0.iter().zip(offsets).all(|(sector, offset)| {
         let (content, end) = sector.split_at(CONTENT_BYTES);
         end == checksum(content, offset) || sector.iter().all(|byte| *byte == 0)
     })

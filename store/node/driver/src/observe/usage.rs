@@ -28,7 +28,7 @@ impl Schedule {
     /// is `ahead_max_ns` or more, it books nothing and returns `None`.
     pub fn add(&self, now_ns: u64, cost_ns: u64, ahead_max_ns: u64) -> Option<u64> {
         let add = |until: u64| (until < now_ns + ahead_max_ns).then(|| until.max(now_ns) + cost_ns);
-        let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        let before = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(before.saturating_sub(now_ns))
     }
 

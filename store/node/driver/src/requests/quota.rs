@@ -131,7 +131,7 @@ impl Keyspace {
         let max = quota.map_or(u32::MAX, u32::from);
         let one_more = |open| (open < max).then_some(open + 1);
         let connections = &self.usage().connections;
-        if connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_err() {
+        if connections.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_err() {
             return Err(OverQuota::Connections(max));
         }
         connection.own.push(Permit { keyspace: self.id(), connections: connections.clone() });

@@ -571,7 +571,7 @@ pub async fn accept_handshake(
     exchange.prove(Side::Acceptor).await?;
 
     verdict?;
-    Ok(Some(hello).filter(|_| purpose == Purpose::Messages))
+    Ok((purpose == Purpose::Messages).then_some(hello))
 }
 
 /// Reads the purpose of the connection and the introduction.

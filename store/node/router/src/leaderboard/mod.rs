@@ -432,7 +432,11 @@ fn info(replies: Vec<Reply>) -> Reply {
 
 /// Removes an option and returns its value.
 fn take_option(options: &mut Vec<Bytes>, name: &[u8]) -> Option<Bytes> {
-    let at = 2 * options.chunks_exact(2).position(|option| option[0].eq_ignore_ascii_case(name))?;
+    let at = 2 * options
+        .as_chunks()
+        .0
+        .iter()
+        .position(|[option, _]| option.eq_ignore_ascii_case(name))?;
     options.drain(at..at + 2).nth(1)
 }
 

@@ -92,9 +92,9 @@ mod read_index {
     }
 
     pub fn decode(input: &mut Reader) -> Result<Option<LogIndex>, DecodeError> {
-        let (is_some, index) = input.read()?;
+        let (is_some, index): (bool, _) = input.read()?;
         if super::is_index(&index) {
-            Ok(Some(index).filter(|_| is_some))
+            Ok(is_some.then_some(index))
         } else {
             Err(DecodeError::Invalid { field: "index" })
         }

@@ -19,7 +19,7 @@ impl HandoverTurns {
     /// Begins a turn, unless another one lasts. Returns whether it did.
     pub(crate) fn begin(&self, now: Time) -> bool {
         let take = |free_at| (free_at <= now.0).then_some((now + TURN_MAX).0);
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
     /// The handover that began at `began_at` has led to a new leader. The turn lasts as long again,

@@ -54,7 +54,7 @@ impl Port {
         // Strangers displace only each other.
         let logins = Arc::new(Incomplete::new(CONNECTIONS_MAX));
         let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        for id in 0.. {
+        for id in 0..=ConnectionId::MAX {
             let (socket, address) = listener.next().await;
             let port = port.clone();
             let logins = logins.clone();

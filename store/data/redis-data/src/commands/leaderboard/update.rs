@@ -242,8 +242,9 @@ fn add_once(edit: &mut Edit<'_>) -> CommandResult {
 
 /// Adds scores. The arguments from `first` on are pairs of score and player.
 pub(super) fn give(edit: &mut Edit<'_>, first: usize) -> Result<AddResult, Failure> {
-    let pairs = edit.arguments[first..].chunks_exact(2);
-    let pairs = pairs.map(|pair| Ok((&pair[1], parse_score(&pair[0]).ok_or(Failure::NOT_FLOAT)?)));
+    let pairs = edit.arguments[first..].as_chunks().0.iter();
+    let pairs =
+        pairs.map(|[score, player]| Ok((player, parse_score(score).ok_or(Failure::NOT_FLOAT)?)));
     let pairs = pairs.collect::<Result<Vec<(&Bytes, Score)>, Failure>>()?;
     let view = edit.view();
     let standing = Standing::open(&view, edit.argument(1), 0)?;

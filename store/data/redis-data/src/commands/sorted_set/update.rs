@@ -159,7 +159,7 @@ pub(crate) fn zadd(edit: &mut Edit<'_>) -> CommandResult {
     if let [given, member] = pairs {
         return put_one(edit, options, score(given)?, member);
     }
-    let given = pairs.chunks_exact(2).map(|pair| Ok((&pair[1], score(&pair[0])?)));
+    let given = pairs.as_chunks().0.iter().map(|[text, member]| Ok((member, score(text)?)));
     let given = given.collect::<Result<Vec<_>, Failure>>()?;
     put_several(edit, options, &given)
 }

@@ -203,7 +203,7 @@ impl<'a> Parser<'a> {
         }
         let (len, value) = if has_prefix(b"0x") {
             let (len, value) = hexadecimal(&digits[2..]);
-            (len + 2, Some(value).filter(|_| len > 0))
+            (len + 2, (len > 0).then_some(value))
         } else if let Some(arg) =
             [&b"infinity"[..], b"inf", b"nan"].into_iter().find(|arg| has_prefix(arg))
         {

@@ -80,7 +80,7 @@ fn digest_of<'a>(id: StreamId, pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>
 
 /// The digest of an entry with these names and values in turn.
 pub(super) fn digest(id: StreamId, pairs: &[Bytes]) -> u64 {
-    digest_of(id, pairs.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..])))
+    digest_of(id, pairs.as_chunks().0.iter().map(|[field, value]| (&field[..], &value[..])))
 }
 
 /// Takes a number off the start of `rest`.

@@ -30,7 +30,7 @@ fn content(disk: &FaultyDisk) -> Vec<u8> {
 fn unsynced_sectors_end_as_any_of_their_versions() {
     let disk = half_written(1);
     assert_eq!(content(&disk)[0], b'c', "programs see what they wrote");
-    let mut seen = [b'a', b'b', b'c'].map(|version| (version, false));
+    let mut seen = b"abc".map(|version| (version, false));
     for seed in seeds(50) {
         let disk = half_written(seed);
         disk.power_cycle(Survivors::Random);
