@@ -768,7 +768,7 @@ async function main(browser) {
   const links = await page.$$eval(".link", (links, alone) => links.map(({ id }) => id).filter((id) => id.includes(`-${alone}`)), alone);
   const second = await page.$(`#${links[1]}`);
   for (const state of [".cut", ":not(.cut)", ".cut"]) {
-    await page.click(`#${links[0]} .hit`);
+    await page.click(`#${links[0]}`);
     await page.waitForSelector(`#${links[0]}${state}`);
   }
   await shows(page, "situation", "One cut link is not a partition");
