@@ -34,8 +34,6 @@ pub(crate) struct Streamed {
     is_waiting: bool,
     /// The progress of a streamed request body; see [`Body::share`].
     upload: Option<Arc<Upload>>,
-    /// The body ends after this many bytes, although its connection stays open.
-    left_len_bytes: Option<u64>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -59,13 +57,7 @@ impl Body {
         if incoming.is_end_stream() {
             return Body::Whole(None);
         }
-        Body::Streamed(Streamed {
-            incoming,
-            idle: None,
-            is_waiting: false,
-            upload: None,
-            left_len_bytes: None,
-        })
+        Body::Streamed(Streamed { incoming, idle: None, is_waiting: false, upload: None })
     }
 
     /// Whether the body is known to be small, so that it should be read before it is sent.
@@ -99,13 +91,6 @@ impl Body {
         Some(upload)
     }
 
-    /// Ends the body after this length. Its connection is not used again.
-    pub(crate) fn truncate(&mut self, len_bytes: u64) {
-        if let Body::Streamed(body) = self {
-            body.left_len_bytes = Some(len_bytes);
-        }
-    }
-
     /// A copy for another attempt, if the body was read or is shared.
     pub(crate) fn copy(&self) -> Option<Body> {
         match self {
@@ -122,17 +107,7 @@ impl Streamed {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        if self.left_len_bytes == Some(0) {
-            return Poll::Ready(None);
-        }
-        let mut frame =
-            Pin::new(&mut self.incoming).poll_frame(context).map_err(BodyError::Connection);
-        if let (Some(left), Poll::Ready(Some(Ok(frame)))) = (&mut self.left_len_bytes, &mut frame)
-            && let Some(data) = frame.data_mut()
-        {
-            data.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
-            *left -= data.len() as u64;
-        }
+        let frame = Pin::new(&mut self.incoming).poll_frame(context).map_err(BodyError::Connection);
         if frame.is_ready() {
             self.is_waiting = false;
             return frame;
@@ -183,7 +158,7 @@ impl HttpBody for Body {
         match self {
             Body::Whole(bytes) => bytes.is_none(),
             Body::Shared(_) => false,
-            Body::Streamed(body) => body.left_len_bytes == Some(0) || body.incoming.is_end_stream(),
+            Body::Streamed(body) => body.incoming.is_end_stream(),
         }
     }
 
@@ -195,9 +170,7 @@ impl HttpBody for Body {
             Body::Shared(shared) => {
                 shared.hold().as_ref().map(|body| body.incoming.size_hint()).unwrap_or_default()
             }
-            Body::Streamed(body) => {
-                body.left_len_bytes.map_or_else(|| body.incoming.size_hint(), SizeHint::with_exact)
-            }
+            Body::Streamed(body) => body.incoming.size_hint(),
         }
     }
 }

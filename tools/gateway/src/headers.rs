@@ -230,25 +230,6 @@ pub(crate) fn has_host<B>(request: &Request<B>) -> bool {
     }
 }
 
-/// How the end of a body is found, as `Transfer-Encoding` says.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Coding {
-    Chunked,
-    /// As without this header.
-    Identity,
-}
-
-impl Coding {
-    /// `None` if the gateway does not know it.
-    fn parse(value: &[u8]) -> Option<Coding> {
-        match () {
-            () if value.eq_ignore_ascii_case(b"chunked") => Some(Coding::Chunked),
-            () if value.eq_ignore_ascii_case(b"identity") => Some(Coding::Identity),
-            () => None,
-        }
-    }
-}
-
 /// Makes sure that everybody sees the same end of a response. Returns whether it is clear. Equal
 /// lengths become one (RFC 9110, section 8.6).
 pub(crate) fn end(response: &mut Response<Body>, present: Present) -> bool {
@@ -268,16 +249,12 @@ pub(crate) fn end(response: &mut Response<Body>, present: Present) -> bool {
     if !present.has(KnownHeader::TransferEncoding) {
         return true;
     }
-    let codings = response.headers().get_all(TRANSFER_ENCODING);
-    let mut codings = codings.iter().map(|value| Coding::parse(value.as_bytes()));
-    let (Some(Some(coding)), None) = (codings.next(), codings.next()) else { return false };
-    match (coding, length) {
-        (Coding::Chunked, _) => drop(response.headers_mut().remove(CONTENT_LENGTH)),
-        // The library would wait until the service closes the connection.
-        (Coding::Identity, Some(length)) => response.body_mut().truncate(length),
-        (Coding::Identity, None) => {}
-    }
-    true
+
+    // The library has removed `Content-Length`. With another coding, it would read until the
+    // service closes the connection, which may never happen.
+    let mut codings = response.headers().get_all(TRANSFER_ENCODING).iter();
+    let (Some(coding), None) = (codings.next(), codings.next()) else { return false };
+    coding.as_bytes().eq_ignore_ascii_case(b"chunked")
 }
 
 /// The value of `Content-Length`. `None` if it is invalid.

@@ -558,11 +558,8 @@ async fn every_request_is_read_by_the_same_rules() {
                 socket.read_to_string(&mut response).await.expect("it responds");
                 assert!(response.starts_with("HTTP/1.1 400"), "{way} {hosts}: {response}");
             }
-            let response = send(old, &format!("GET /a HTTP/1.1\r\n{way}\r\nx-rest:"), "").await;
-            assert!(
-                response.starts_with("HTTP/1.1 200") && response.ends_with("\r\n\r\nhi"),
-                "{way}: {response}"
-            );
+            let response = send(old, &format!("POST /a HTTP/1.1\r\n{way}\r\nx-rest:"), "").await;
+            assert!(response.starts_with("HTTP/1.1 502"), "{way}: {response}");
         }
     };
     tokio::join!(server, requests);
@@ -665,6 +662,23 @@ async fn a_message_with_an_unclear_end_is_not_passed_on() {
         let ((), response) = tokio::join!(server, send(clients, "POST /a", ""));
         assert!(response.starts_with("HTTP/1.1 502"), "{headers}: {response}");
     }
+}
+
+#[tokio::test]
+async fn a_length_beside_chunks_is_not_passed_on() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it listens");
+    let (clients, ..) = start(&config(&format!("hosts = [\"{address}\"]"))).await;
+    let server = async {
+        let (mut socket, _) = listener.accept().await.expect("the gateway connects");
+        head(&mut socket).await;
+        let head = "HTTP/1.1 200 OK\r\ncontent-length: 1\r\ntransfer-encoding: chunked";
+        let reply = format!("{head}\r\n\r\n2\r\nhi\r\n0\r\n\r\n");
+        socket.write_all(reply.as_bytes()).await.expect("open");
+    };
+
+    let ((), response) = tokio::join!(server, send(clients, "GET /a", ""));
+    assert!(response.contains("\r\n2\r\nhi\r\n") && !response.contains("length"), "{response}");
 }
 
 #[tokio::test]
