@@ -132,7 +132,7 @@ const jobs = {
   },
 
   async 'connect-redis'() {
-    const { RedisStore } = require('connect-redis');
+    const { RedisStore } = await import('connect-redis');
     const store = new RedisStore({ client: await require('redis').createClient({ url: `redis://127.0.0.1:${ports[0]}` }).connect() });
     await store.set('id', { cookie: {}, user: 'ann' });
     assert.equal((await store.get('id')).user, 'ann');

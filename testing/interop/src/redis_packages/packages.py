@@ -173,6 +173,8 @@ def saq():
     async def main():
         queue = Queue.from_url(URL, name="saq")
         await queue.connect()
+        # A sweep aborts a job that a worker is just taking. After this one, the worker skips its first.
+        await queue.sweep()
         worker = Worker(queue, functions=[("double", double)], concurrency=2)
         running = asyncio.create_task(worker.start())
         assert await queue.apply("double", number=4, timeout=20) == 8
