@@ -196,7 +196,10 @@ const jobs = {
 // So often is a job tried while the leader is killed, as an application would do it.
 const ATTEMPTS = 5;
 const ATTEMPT_MS = 15000;
+const JOB_MS = 90000;
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+const within = (ms, name, job) => Promise.race([job(), sleep(ms).then(() => Promise.reject(new Error(`${name} has no result in time`)))]);
 
 // Waits until all nodes respond, and deletes what earlier attempts have left.
 const settle = async () => {
@@ -217,15 +220,13 @@ const underFailure = async (name, job) => {
   for (let attempt = 1; ; attempt += 1) {
     await settle();
     const killed = attempt === 1 ? sleep(20).then(killLeader) : undefined;
-    const late = sleep(ATTEMPT_MS).then(() => Promise.reject(new Error('no result in time')));
     try {
-      await Promise.race([job(), late]);
+      await within(ATTEMPT_MS, 'the attempt', job);
       return attempt;
     } catch (error) {
       if (attempt === ATTEMPTS) throw error;
       console.log(`  ${name}: ${error.message}`);
     } finally {
-      late.catch(() => {});
       await killed;
     }
   }
@@ -237,7 +238,7 @@ const underFailure = async (name, job) => {
 (async () => {
   for (const [name, job] of Object.entries(jobs)) {
     await settle();
-    await job();
+    await within(JOB_MS, name, job);
     const tried = name === 'bullmq' ? '' : `, even while the leader is killed (attempt ${await underFailure(name, job)})`;
     console.log(`${name}: works${tried}`);
   }
