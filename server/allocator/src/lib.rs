@@ -14,7 +14,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Makes the allocator return free memory to the system after one second. Call it before other
 /// threads start.
 ///
-/// By default, mimalloc waits four times as long, and a node under load takes a fifth more memory.
+/// By default, mimalloc waits four times as long, and that memory counts against the limit.
 pub fn configure() {
     mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_mult, 1);
 }
