@@ -22,8 +22,8 @@ FULL_EVERYWHERE = 0.15
 VALUE_BYTES = 20_000
 PASSWORD = "a-password-for-applications"
 
-# Nodes remember the path of their backup, so each run uses the same one.
-LIVE = Path("live").absolute()
+# Nodes remember the path of their backup, so each run mounts its own directory here.
+LIVE = Path("/run/live")
 TEMPLATE = Path("template").absolute()
 
 SETUP = f"""
@@ -61,8 +61,10 @@ class Cluster:
     """The machines, and the operator's computer with the directory from `quorate init`."""
 
     def __init__(self, logs):
-        shutil.rmtree(LIVE, ignore_errors=True)
-        LIVE.mkdir()
+        self.dir = Path("live", logs.name).absolute()
+        shutil.rmtree(self.dir, ignore_errors=True)
+        run(f"mkdir -p '{self.dir}' {LIVE} && mount --bind '{self.dir}' {LIVE}")
+
         self.logs = logs
         self.files = LIVE / "quorate-cluster"
         self.ca_file = str(self.files / "ca.pem")
@@ -81,6 +83,7 @@ class Cluster:
     def __exit__(self, *_):
         for machine in self.machines:
             machine.close()
+        shutil.rmtree(self.dir, ignore_errors=True)
 
     def start(self):
         for machine in self.machines:
@@ -228,5 +231,5 @@ def from_template(logs):
     """A cluster with the data of the template. It is not started yet."""
     cluster = Cluster(logs)
     # Objects of the backup never change, so links are enough.
-    run(f"cd '{TEMPLATE}/live' && cp -a quorate-cluster n? '{LIVE}' && cp -al backup '{LIVE}'")
+    run(f"cd '{TEMPLATE}/live' && cp -a quorate-cluster n? '{LIVE}' && cp -al backup '{cluster.dir}'")
     return cluster

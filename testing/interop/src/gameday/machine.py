@@ -15,6 +15,8 @@ import urllib.request
 from pathlib import Path
 
 ROOT = Path(__file__).parents[4]
+# Only this mount namespace sees /run.
+COMPUTER = Path("/run/computer")
 MIB = 1 << 20
 MEMORY_BYTES = 512 * MIB
 DISK_BYTES = 2048 * MIB
@@ -82,20 +84,19 @@ def unit_command(path, setting):
 
 def prepare_computer(program):
     """Creates the paths of the package. Only this mount namespace sees them."""
-    shutil.rmtree("computer", ignore_errors=True)
-    run(f"""set -e; mkdir computer; mount -t tmpfs tmpfs computer; cd computer; mkdir bin upper work
+    run(f"""set -e; mkdir {COMPUTER}; cd {COMPUTER}; mkdir bin upper work
         mount -t overlay overlay -o lowerdir=/etc,upperdir=upper,workdir=work /etc
         mount -t tmpfs tmpfs /var/lib; mount -t tmpfs tmpfs /var/backups
         mkdir -p /etc/quorate /var/lib/quorate /var/backups/quorate; ln -s '{program}' bin/quorate
         cc -O2 -shared -fPIC -o faults.so '{ROOT}/testing/processes/src/clock.c' '{Path(__file__).with_name("syncs.c")}'""")
-    os.environ.update(PATH=f"{Path('computer/bin').absolute()}:{os.environ['PATH']}", no_proxy="*")
+    os.environ.update(PATH=f"{COMPUTER}/bin:{os.environ['PATH']}", no_proxy="*")
 
 
 @functools.cache
 def program_bytes():
     """Without its debug information, which is never loaded, and can be larger than the memory of a machine."""
-    stripped = Path("computer/stripped")
-    run(f"strip --strip-debug -o {stripped} computer/bin/quorate")
+    stripped = COMPUTER / "stripped"
+    run(f"strip --strip-debug -o {stripped} {COMPUTER}/bin/quorate")
     size = stripped.stat().st_size
     stripped.unlink()
     return size
@@ -229,7 +230,7 @@ class Machine:
             "QUORATE_CORES": self.cores,
             "QUORATE_MEMORY_LIMIT": self.memory_limit(),
             "NOTIFY_SOCKET": self.notices.getsockname(),
-            "LD_PRELOAD": Path("computer/faults.so").absolute(),
+            "LD_PRELOAD": COMPUTER / "faults.so",
             "CLOCK_OFFSETS_FILE": self.dir / "clock",
             "SYNC_DELAY_FILE": self.dir / "syncs",
         }

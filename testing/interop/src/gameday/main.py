@@ -5,6 +5,7 @@ examples:
   cargo xtask gameday 'killed/*'                       a row
   cargo xtask gameday --seed 7                         the seed draws a pair and the node
   cargo xtask gameday --all --part 2/8 --resume        an eighth of all pairs, without those that have run
+  cargo xtask gameday --missing --jobs 3               the pairs that have no recorded success, three at a time
   cargo xtask gameday --minutes 60                     a soak test, with Kubernetes, Vault and Patroni
   cargo xtask gameday --binary FILE none/nothing       test this program; the option must come first
 """
@@ -13,26 +14,30 @@ import argparse
 import fnmatch
 import itertools
 import json
+import os
 import random
 import re
 import resource
 import shutil
+import subprocess
 import sys
 import time
 import tomllib
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).parents[4] / "clients/python"))
 
 from cluster import TEMPLATE, build_template
 from conditions import CLIENT, CONDITIONS, NODE
-from machine import Failed, prepare_computer
+from machine import ROOT, Failed, prepare_computer
 from procedures import PROCEDURES
 from verdict import Run
 
 KNOWN = tomllib.loads(Path(__file__).with_name("known.toml").read_text()).get("failure", [])
-# It goes with the template, so no result is from another program.
-RESULTS = TEMPLATE / "results.json"
+# They go with the template, so no result is from another program.
+RESULTS = TEMPLATE / "results"
+RECORDED = ROOT / "xtask/results/pairs.tsv"
 MARKS = {"passed": ".", "refused": "r", "known": "k", "FAILED": "F", "FIXED": "!"}
 # The name of a long run in known.toml, and what it repeats by default: a crash during a job, a new member, and rest.
 LONG = "long"
@@ -64,6 +69,16 @@ def each_once():
     return pairs
 
 
+def missing():
+    """The pairs that the page of test results does not show as passed. Those that have failed come first."""
+    recorded = dict(line.split("\t")[:2] for line in RECORDED.read_text().splitlines())
+    pairs = [pair for pair in PAIRS if recorded.get(pair) not in ("passed", "refused")]
+
+    # In a mixed order, a fault of one condition or procedure shows early.
+    random.Random(0).shuffle(pairs)
+    return sorted(pairs, key=lambda pair: recorded.get(pair) != "FAILED")
+
+
 def parse_arguments():
     parser = argparse.ArgumentParser("cargo xtask gameday", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     add = parser.add_argument
@@ -72,10 +87,13 @@ def parse_arguments():
     add("--seed", type=int, help="draws the node, and without other arguments also the pair")
     add("--each", action="store_true", help="each condition and each procedure once")
     add("--all", action="store_true", help=f"all {len(PAIRS)} pairs")
+    add("--missing", action="store_true", help="the pairs that have no recorded success")
+    add("--jobs", type=int, default=1, metavar="N", help="run N pairs at a time; each needs 4 GB of memory")
     add("--part", default="1/1", metavar="K/N", help="only this part of the selection")
     add("--resume", action="store_true", help="repeat no pair that has run with this program and seed")
     add("--minutes", type=int, metavar="N", help="the long form: repeat the pairs on one cluster, with more applications")
     add("--list", action="store_true", help="print the conditions and procedures")
+    add("--step", choices=["fill", "play"], help=argparse.SUPPRESS)
     arguments = parser.parse_intermixed_args()
 
     if arguments.list:
@@ -102,8 +120,10 @@ def select(arguments):
         raise ValueError("--part needs two numbers, as in 2/8")
     if arguments.minutes is not None and (arguments.minutes < 1 or arguments.resume):
         raise ValueError("--minutes must be at least 1, and cannot be resumed")
+    if arguments.jobs < 1:
+        raise ValueError("--jobs must be at least 1")
 
-    patterns = arguments.pairs + ["*"] * arguments.all + each_once() * arguments.each
+    patterns = arguments.pairs + ["*"] * arguments.all + each_once() * arguments.each + missing() * arguments.missing
     if patterns:
         pairs = list(dict.fromkeys(pair for pattern in patterns for pair in matching(pattern)))
     elif arguments.minutes:
@@ -111,7 +131,7 @@ def select(arguments):
     elif arguments.seed is not None:
         pairs = [random.Random(arguments.seed).choice(PAIRS)]
     else:
-        raise ValueError("name a pair, or use --seed, --each, --all or --minutes")
+        raise ValueError("no pair is missing" if arguments.missing else "name a pair, or use --seed, --each, --all or --minutes")
 
     if int(part[1]) > len(pairs):
         raise ValueError(f"the part {arguments.part} is empty: the selection has only {len(pairs)} pairs")
@@ -156,9 +176,34 @@ def logs_of(name):
     return Path("logs", name.replace("/", ".")).absolute()
 
 
-def command_line(pairs, minutes, seed):
-    options = [f"--{option} {value}" for option, value in [("minutes", minutes), ("seed", seed)] if value is not None]
-    return " ".join(["cargo xtask gameday", *pairs, *options])
+def options_of(pairs, minutes, seed):
+    return [*pairs, *(f"--{option}={value}" for option, value in [("minutes", minutes), ("seed", seed)] if value is not None)]
+
+
+def result_file(pairs, minutes, seed):
+    return RESULTS / f"{logs_of(name_of(pairs, minutes)).name}.{seed}.json"
+
+
+def take_step(arguments):
+    """The part of a process that has namespaces of its own: it fills the cluster, or plays one run."""
+    # A condition leaks thousands of connections.
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    prepare_computer(arguments.program)
+
+    if arguments.step == "fill":
+        build_template(arguments.program)
+        RESULTS.mkdir(exist_ok=True)
+    else:
+        run = arguments.pairs, arguments.minutes, arguments.seed
+        result_file(*run).write_text(json.dumps(play(*run)))
+
+
+def in_namespaces(program, step, *options):
+    """Runs `take_step` in a new process. So runs share no address or mount, and none leaves anything to the next."""
+    start = [os.environ["INTEROP_PROGRAM"], "gameday", "--nested", sys.executable, os.environ["PATH"]]
+    if subprocess.run([*start, program, "--step", step, *options]).returncode:
+        raise Failed("see the output above")
 
 
 def play(pairs, minutes, seed):
@@ -175,12 +220,21 @@ def play(pairs, minutes, seed):
     return {"symptoms": symptoms, "refusal": run.refusal, "seconds": time.monotonic() - began_at}
 
 
+def seen_in(pairs, arguments):
+    """What `play` returns for these pairs."""
+    run = pairs, arguments.minutes, arguments.seed
+    if not (arguments.resume and result_file(*run).exists()):
+        in_namespaces(arguments.program, "play", *options_of(*run))
+    return json.loads(result_file(*run).read_text())
+
+
 def report(pairs, minutes, seed, seen):
     """Prints and returns the result of a run."""
     name = name_of(pairs, minutes)
     result, lines = judge([name, *pairs], seen["symptoms"], seen["refusal"])
     if result.isupper():
-        lines += [f"logs: {logs_of(name)}"] * bool(seen["symptoms"]) + [f"again: {command_line(pairs, minutes, seed)}"]
+        lines += [f"logs: {logs_of(name)}"] * bool(seen["symptoms"])
+        lines += [f"again: cargo xtask gameday {' '.join(options_of(pairs, minutes, seed))}"]
 
     print(f"{result:8}{seen['seconds']:4.0f} s  {name}")
     for line in lines:
@@ -189,17 +243,19 @@ def report(pairs, minutes, seed, seen):
 
 
 def play_each(arguments):
-    """Returns the result for each pair. The file keeps all runs of the present program, also those of other calls."""
-    kept = json.loads(RESULTS.read_text()) if RESULTS.exists() else {}
+    """Returns the result for each pair."""
     results = {}
-    for number, pair in enumerate(arguments.pairs, 1):
-        again = command_line([pair], None, arguments.seed)
-        if not (arguments.resume and again in kept):
+    pool = ThreadPoolExecutor(arguments.jobs)
+    runs = {pool.submit(seen_in, [pair], arguments): pair for pair in arguments.pairs}
+    try:
+        for run in as_completed(runs):
+            results[runs[run]] = report([runs[run]], None, arguments.seed, run.result())
+            # `cargo xtask record` reads it, also after an interruption.
+            Path("pairs.tsv").write_text("".join(f"{pair}\t{results.get(pair, '-')}\n" for pair in PAIRS))
             if sys.stdout.isatty():
-                print(f"{number} of {len(arguments.pairs)}: {pair}", end="\r")
-            kept[again] = play([pair], None, arguments.seed)
-            RESULTS.write_text(json.dumps(kept, indent=2))
-        results[pair] = report([pair], None, arguments.seed, kept[again])
+                print(f"{len(results)} of {len(runs)} pairs have run", end="\r")
+    finally:
+        pool.shutdown(cancel_futures=True)
     return results
 
 
@@ -221,20 +277,15 @@ def main():
         patterns = failure.get("always", []) + failure.get("sometimes", [])
         assert patterns and all(fnmatch.filter([*PAIRS, LONG], pattern) for pattern in patterns), f"no such pair: {failure}"
 
-    # A condition leaks thousands of connections.
-    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    prepare_computer(arguments.program)
-    build_template(arguments.program)
+    if arguments.step:
+        return take_step(arguments)
 
+    in_namespaces(arguments.program, "fill", "--all")
     if arguments.minutes:
-        run = arguments.pairs, arguments.minutes, arguments.seed
-        return report(*run, play(*run)).isupper()
+        return report(arguments.pairs, arguments.minutes, arguments.seed, seen_in(arguments.pairs, arguments)).isupper()
 
     results = play_each(arguments)
     print_matrix(results)
-    # `cargo xtask record` reads it.
-    Path("pairs.tsv").write_text("".join(f"{pair}\t{results.get(pair, '-')}\n" for pair in PAIRS))
     return any(result.isupper() for result in results.values())
 
 

@@ -23,6 +23,8 @@ const PYTHON: [&str; 2] = ["redis==8.2.1", "django==5.2.*"];
 const PATRONI: [&str; 2] = ["patroni[etcd3]==4.1.6", "psycopg2-binary==2.9.13"];
 /// Five members, and one that a procedure adds.
 const MACHINES: usize = 6;
+/// With this argument, `main.py` starts itself in new namespaces, once for each run.
+const NESTED: &str = "--nested";
 
 /// Runs the pairs that the arguments select.
 ///
@@ -35,6 +37,10 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         [flag, file] if flag == trends::FLAG => trends::run(file),
         [flag, python, path, arguments @ ..] if flag == INSIDE => {
             inside(root, python, path, arguments)
+        }
+        [flag, arguments @ ..] if flag == NESTED => {
+            let arguments = Vec::from_iter(arguments.iter().map(OsString::from));
+            std::process::exit(namespaces::enter("gameday", &arguments)?)
         }
         [flag, file, arguments @ ..] if flag == "--binary" => {
             outside(root, &PathBuf::from(file), arguments)
