@@ -89,7 +89,8 @@ def prepare_computer(program):
         mount -t tmpfs tmpfs /var/lib; mount -t tmpfs tmpfs /var/backups
         mkdir -p /etc/quorate /var/lib/quorate /var/backups/quorate; ln -s '{program}' bin/quorate
         cc -O2 -shared -fPIC -o faults.so '{ROOT}/testing/processes/src/clock.c' '{Path(__file__).with_name("syncs.c")}'""")
-    os.environ.update(PATH=f"{COMPUTER}/bin:{os.environ['PATH']}", no_proxy="*")
+    # Otherwise, redis-py reads all certificates of the system for each connection.
+    os.environ.update(PATH=f"{COMPUTER}/bin:{os.environ['PATH']}", no_proxy="*", SSL_CERT_FILE=os.devnull)
 
 
 @functools.cache
