@@ -124,6 +124,9 @@ pub(super) async fn respond(
     body: Bytes,
 ) -> Result<Response, Response> {
     let server = caller.server.clone();
+    // A command can publish a message.
+    server.handle.pubsub().informed().await;
+
     let key = optional_key_of(&parts.headers).map_err(Problem::buffered)?;
     let key = key.map(|key| (key, fingerprint(&[&database.to_string()], &body)));
 

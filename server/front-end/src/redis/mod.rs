@@ -218,6 +218,9 @@ impl RedisStore {
                 slow_log: self.inner.slow_log.clone(),
                 ..config
             };
+            // Until then, connections wait in the backlog.
+            self.inner.handle.pubsub().informed().await;
+
             let announce = sentinel::announce_leaders(self.inner.clone());
             tokio::select! {
                 served = quorate_redis_server::serve(listener, self, config, shutdown) => served,

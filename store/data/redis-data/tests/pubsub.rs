@@ -309,3 +309,39 @@ fn a_long_list_is_sent_in_chunks() {
     cluster.heal();
     assert_eq!(cluster.nodes[&NodeId(2)].topics(Default::default(), Kind::Channel).count(), 3_000);
 }
+
+#[test]
+fn a_restarted_node_knows_when_it_has_all_subscribers() {
+    let mut cluster = Cluster::new();
+    // The list of node 1 needs several messages, and node 3 has never had a subscriber.
+    for number in 0..3_000 {
+        let name = format!("{number:0>100}").into();
+        cluster
+            .toggle(NodeId(1), &Topic { keyspace: Default::default(), kind: Kind::Channel, name });
+    }
+    cluster.heal();
+
+    // The others notice no lost connection.
+    cluster.restart(NodeId(2));
+    let is_informed = |cluster: &Cluster| {
+        [1, 3].into_iter().all(|id| cluster.nodes[&NodeId(2)].knows_subscribers_of(NodeId(id)))
+    };
+    for _ in 0..20 {
+        if !is_informed(&cluster) {
+            cluster.step(&|_, _| true, || false);
+        }
+    }
+
+    assert!(is_informed(&cluster));
+    assert_eq!(cluster.nodes[&NodeId(2)].topics(Default::default(), Kind::Channel).count(), 3_000);
+}
+
+#[test]
+fn nodes_without_subscribers_become_silent() {
+    let mut cluster = Cluster::new();
+    cluster.heal();
+    for _ in 0..100 {
+        cluster.step(&|_, _| true, || false);
+        assert_eq!(cluster.in_flight, []);
+    }
+}

@@ -327,6 +327,13 @@ impl Broker {
         self.exchange.set_connected(now, nodes);
     }
 
+    /// Whether this node has just learned all subscribers and settings of another one, and can send
+    /// messages to it. Nodes without subscribers are silent, so it says that only for some seconds.
+    #[must_use]
+    pub fn knows_subscribers_of(&self, node: NodeId) -> bool {
+        self.exchange.knows_subscribers_of(node)
+    }
+
     /// Handles a message of another node about its subscribers. Published messages are for
     /// [`Broker::advance`].
     pub fn on_message(
@@ -365,6 +372,7 @@ impl Broker {
                 let round = news.round;
                 let until = accepted.until;
                 out.push((from, PeerMessage::Received { incarnation, round, until }));
+                self.send_changes(now, out);
             }
         }
     }

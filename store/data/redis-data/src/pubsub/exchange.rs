@@ -3,7 +3,8 @@
 //! Each node sends its changes to each peer, one message at a time. The response says which changes
 //! the peer now has, and the next message continues there. So a lost message is repeated, and a
 //! peer that was restarted gets everything. Once a peer is up to date, one short heartbeat per
-//! second shows that the node still runs.
+//! second shows that the node still runs. A node that never had a subscriber says so once to each
+//! process of a peer, and is silent otherwise.
 //!
 //! **Invariant:** a peer applies a message only if it continues, without a gap, what the peer
 //! knows.
@@ -89,6 +90,8 @@ pub struct Subscribers {
     /// The changes follow this number. 0: the receiver forgets what it knew.
     pub after: u64,
     pub until: u64,
+    /// The number of the sender's last change. If it is above `until`, more messages follow.
+    pub last: u64,
     /// Which changes of keys are published.
     pub notifications: Setting<Notifications>,
     pub pause: Setting<Pause>,
@@ -101,6 +104,8 @@ pub struct Subscribers {
 struct Peer {
     /// It knows all changes up to this number.
     known: u64,
+    /// Whether its present process has acknowledged a message.
+    has_responded: bool,
     /// The round that waits for a response, and when it was sent.
     in_flight: Option<(u64, Time)>,
     sent_at: Time,
@@ -115,7 +120,15 @@ struct Inbound {
     incarnation: u64,
     round: u64,
     until: u64,
+    /// Whether this node has had all of its changes at some time.
+    is_complete: bool,
     at: Time,
+}
+
+impl Inbound {
+    fn new(incarnation: u64, at: Time) -> Inbound {
+        Inbound { incarnation, round: 0, until: 0, is_complete: false, at }
+    }
 }
 
 /// How a message about subscribers relates to what is known.
@@ -151,6 +164,10 @@ impl Exchange {
             peers,
             inbound,
         }
+    }
+
+    pub(crate) fn knows_subscribers_of(&self, node: NodeId) -> bool {
+        self.is_connected(node) && self.inbound.get(&node).is_some_and(|from| from.is_complete)
     }
 
     pub(crate) fn notifications(&self) -> Setting<Notifications> {
@@ -228,30 +245,29 @@ impl Exchange {
             return;
         };
         if peer.in_flight.is_some_and(|(in_flight, _)| in_flight == round) {
-            *peer = Peer { known: until, sent_at: peer.sent_at, ..Peer::default() };
+            let sent_at = peer.sent_at;
+            *peer = Peer { known: until, has_responded: true, sent_at, ..Peer::default() };
         }
     }
 
     pub(crate) fn accept(&mut self, now: Time, from: NodeId, news: &Subscribers) -> Accepted {
-        let inbound = self.inbound.entry(from).or_insert(Inbound {
-            incarnation: 0,
-            round: 0,
-            until: 0,
-            at: now,
-        });
+        let inbound = self.inbound.entry(from).or_insert(Inbound::new(0, now));
         inbound.at = now;
         let is_new = inbound.incarnation != news.incarnation;
         if !is_new && news.round <= inbound.round {
             return Accepted { starts_again: false, is_next: false, until: inbound.until };
         }
         if is_new {
-            *inbound =
-                Inbound { incarnation: news.incarnation, round: news.round, until: 0, at: now };
+            *inbound = Inbound::new(news.incarnation, now);
+            // It may have restarted between two ticks, and then waits for the subscribers here.
+            self.peers.entry(from).and_modify(|peer| peer.has_responded = false);
         }
+
         inbound.round = news.round;
         let is_next = news.after == 0 || news.after == inbound.until;
         if is_next {
             inbound.until = news.until;
+            inbound.is_complete |= news.until == news.last;
         }
         Accepted { starts_again: is_new || news.after == 0, is_next, until: inbound.until }
     }
@@ -276,6 +292,7 @@ impl Exchange {
         out: &mut Vec<(NodeId, PeerMessage)>,
     ) {
         let left_ms = self.paused_until.since(now).as_millis() as u64;
+        let last = changes.last();
         let notifications = self.notifications;
         let mut pause = self.pause;
         pause.value.left_ms = left_ms;
@@ -285,20 +302,29 @@ impl Exchange {
             }
             let is_due = match peer.in_flight {
                 Some((_, sent_at)) => now.since(sent_at) > REPEAT,
-                None => peer.known != changes.last() || now.since(peer.sent_at) > HEARTBEAT,
+                None if !peer.has_responded || peer.known != last => true,
+                None => last > 0 && now.since(peer.sent_at) > HEARTBEAT,
             };
-            // Nodes that never had subscribers are silent.
-            if !is_due || changes.last() == 0 {
+            if !is_due {
                 continue;
             }
+
             self.round += 1;
             let after = changes.continue_after(peer.known);
             let (topics, until) = changes.after(after, CHANGES_LEN_MAX_BYTES);
             let counts = topics.into_iter().map(|topic| (topic.clone(), count(&topic))).collect();
             let incarnation = self.incarnation;
             let round = self.round;
-            let news =
-                Subscribers { incarnation, round, after, until, notifications, pause, counts };
+            let news = Subscribers {
+                incarnation,
+                round,
+                after,
+                until,
+                last,
+                notifications,
+                pause,
+                counts,
+            };
             out.push((*id, PeerMessage::Subscribers(news)));
             peer.in_flight = Some((round, now));
             peer.silent_since.get_or_insert(now);

@@ -14,7 +14,7 @@
 //!
 //! **Invariant:** once [`Broker::known_until`] has reached the number of a subscription, all
 //! reachable nodes send the messages for it. A client that waits for this misses nothing that is
-//! published afterwards.
+//! published afterwards. A node that starts later waits for [`Broker::knows_subscribers_of`].
 
 mod broker;
 mod change_feed;

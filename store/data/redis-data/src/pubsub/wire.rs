@@ -3,9 +3,9 @@
 //! ```text
 //! ┌─────────┬─────────────────────────────────────────────────────────────────────────────────────────────┐
 //! │ 1: kind │ 1 → 1: kind of channel, varint: keyspace, bytes: channel, bytes: payload                    │
-//! │         │ 2 → varints: incarnation, round, after, until, notifications with their version, version    │
-//! │         │     of the pause, twice its ms plus 1 if only writes wait; count, then for each topic       │
-//! │         │     1: kind, varint: keyspace, bytes: name, varint: subscribers                             │
+//! │         │ 2 → varints: incarnation, round, after, until, last, notifications with their version,      │
+//! │         │     version of the pause, twice its ms plus 1 if only writes wait; count, then for each     │
+//! │         │     topic 1: kind, varint: keyspace, bytes: name, varint: subscribers                       │
 //! │         │ 3 → varints: incarnation, round, until                                                      │
 //! │         │ 4 → a `FeedMessage`                                                                         │
 //! └─────────┴─────────────────────────────────────────────────────────────────────────────────────────────┘
@@ -46,11 +46,20 @@ impl PeerMessage {
                 out.put_bytes(payload);
             }
             PeerMessage::Subscribers(news) => {
-                let Subscribers { incarnation, round, after, until, notifications, pause, counts } =
-                    news;
+                let Subscribers {
+                    incarnation,
+                    round,
+                    after,
+                    until,
+                    last,
+                    notifications,
+                    pause,
+                    counts,
+                } = news;
                 out.put_u8(SUBSCRIBERS);
                 let bits = notifications.value.bits().into();
-                let numbers = [*incarnation, *round, *after, *until, notifications.version, bits];
+                let numbers =
+                    [*incarnation, *round, *after, *until, *last, notifications.version, bits];
                 let Pause { left_ms, only_writes } = pause.value;
                 let pause = [pause.version, left_ms << 1 | u64::from(only_writes)];
                 let numbers = numbers.into_iter().chain(pause).chain([counts.len() as u64]);
@@ -94,6 +103,7 @@ impl PeerMessage {
                 let round = reader.varint()?;
                 let after = reader.varint()?;
                 let until = reader.varint()?;
+                let last = reader.varint()?;
 
                 let version = reader.varint()?;
                 let bits = u16::try_from(reader.varint()?);
@@ -118,8 +128,16 @@ impl PeerMessage {
                     counts.push((topic, reader.varint()?));
                 }
 
-                let news =
-                    Subscribers { incarnation, round, after, until, notifications, pause, counts };
+                let news = Subscribers {
+                    incarnation,
+                    round,
+                    after,
+                    until,
+                    last,
+                    notifications,
+                    pause,
+                    counts,
+                };
                 PeerMessage::Subscribers(news)
             }
             RECEIVED => PeerMessage::Received {

@@ -19,6 +19,7 @@ use crate::runtime::handle::{self, HandleInner};
 use crate::runtime::inbox::{Done, Event, InboxReceiver, ShardChange};
 use crate::runtime::offloading::OffloadedShards;
 use crate::runtime::pool::Pool;
+use crate::runtime::pubsub::OtherMembers;
 use crate::runtime::shard_handle::ShardHandle;
 use crate::runtime::shard_status::publish_status;
 use crate::runtime::shared::{GroupShared, NodeFailure};
@@ -421,7 +422,8 @@ impl Executor {
                     self.peers.send(*new, DEFAULT_GROUP, &monitoring::Message::Running.into());
                 }
             }
-            self.node.shared.pubsub.tick(&connected);
+            let all = self.node.peer_directory.other_members();
+            self.node.shared.pubsub.tick(OtherMembers { all, connected: connected.clone() });
             self.node.peer_directory.set_connected(connected);
         }
     }

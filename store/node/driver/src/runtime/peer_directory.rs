@@ -201,6 +201,12 @@ impl PeerDirectory {
         state.known.list().present.values().map(with_urls).collect()
     }
 
+    /// The ids of all members except this one.
+    pub fn other_members(&self) -> BTreeSet<NodeId> {
+        let state = self.state.hold();
+        state.known.list().present.keys().copied().filter(|id| *id != self.me).collect()
+    }
+
     /// The addresses of the other members, including removed ones that are still needed. The most
     /// probable ones are first.
     pub fn addresses(&self) -> BTreeMap<NodeId, Vec<String>> {

@@ -31,7 +31,8 @@ const JOBS_MAX: usize = 16_384;
 const WAITING_LEN_MAX_BYTES: usize = 32 << 20;
 /// How many subscriptions change while the lock is held.
 const TOPICS_AT_ONCE: usize = 256;
-/// How long a client waits at most until the other nodes know its subscription.
+/// How long a client waits at most until the other nodes know its subscription, or a node that
+/// starts knows theirs.
 const KNOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the first clients that cache check whether the leaders have responded.
 const READY_INTERVAL: Duration = Duration::from_millis(2);
@@ -43,10 +44,16 @@ pub(crate) enum Job {
     /// Messages wait in `deliveries`.
     Deliver,
     /// The executor did not get the lock.
-    Tick(BTreeSet<NodeId>),
+    Tick(OtherMembers),
     /// A client has changed which notifications are published.
     Save,
     Stop,
+}
+
+/// The members of the cluster without this node.
+pub(crate) struct OtherMembers {
+    pub all: BTreeSet<NodeId>,
+    pub connected: BTreeSet<NodeId>,
 }
 
 /// Publish/subscribe on a running node.
@@ -55,6 +62,8 @@ pub struct PubSub {
     broker: RwLock<Broker>,
     /// The latest value of [`Broker::known_until`].
     known_until: watch::Sender<u64>,
+    /// Whether the wait of [`PubSub::informed`] has ended.
+    is_informed: watch::Sender<bool>,
     outbox: Mutex<Outbox>,
     deliveries: Mutex<Deliveries>,
     /// To the executor that sends the outbox, once it runs.
@@ -90,6 +99,7 @@ impl PubSub {
             tracked_keys: broker.tracked_keys().clone(),
             broker: RwLock::new(broker),
             known_until: watch::Sender::new(0),
+            is_informed: watch::Sender::new(false),
             outbox: Mutex::default(),
             deliveries: Mutex::default(),
             executor: OnceLock::new(),
@@ -98,6 +108,16 @@ impl PubSub {
             received_len_bytes: AtomicUsize::new(0),
             notifications: AtomicU16::new(0),
             paused_until: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns once this node has learned the subscribers of the other members, or has waited a
+    /// second for one that is down. A message that is published earlier can miss subscribers.
+    pub async fn informed(&self) {
+        if !*self.is_informed.borrow() {
+            let mut is_informed = self.is_informed.subscribe();
+            let _ = tokio::time::timeout(KNOWN_TIMEOUT, is_informed.wait_for(|is| *is)).await;
+            self.is_informed.send_replace(true);
         }
     }
 
@@ -259,19 +279,24 @@ impl PubSub {
         std::mem::take(&mut *self.outbox.hold()).messages
     }
 
-    /// This node is connected with exactly these others. Must be called every 100 ms.
-    pub(crate) fn tick(&self, connected: &BTreeSet<NodeId>) {
+    /// Must be called every 100 ms.
+    pub(crate) fn tick(&self, others: OtherMembers) {
         match self.broker.try_write() {
-            Ok(broker) => self.tick_locked(broker, connected),
+            Ok(broker) => self.tick_locked(broker, &others),
             // Heartbeats must not wait for a client.
-            Err(_) => drop(self.jobs.try_send(Job::Tick(connected.clone()))),
+            Err(_) => drop(self.jobs.try_send(Job::Tick(others))),
         }
     }
 
-    fn tick_locked(&self, broker: RwLockWriteGuard<'_, Broker>, connected: &BTreeSet<NodeId>) {
+    fn tick_locked(&self, broker: RwLockWriteGuard<'_, Broker>, others: &OtherMembers) {
         self.change_locked(broker, |broker, now, out| {
-            broker.set_connected(now, connected);
+            broker.set_connected(now, &others.connected);
             broker.tick(now, out);
+
+            let is_waiting = !*self.is_informed.borrow();
+            if is_waiting && others.all.iter().all(|id| broker.knows_subscribers_of(*id)) {
+                self.is_informed.send_replace(true);
+            }
         });
     }
 
@@ -337,10 +362,10 @@ impl PubSub {
                     file.save(self.broker(Broker::notifications_setting));
                 }
                 Job::Deliver => {}
-                Job::Tick(connected) => {
+                Job::Tick(others) => {
                     self.tick_locked(
                         self.broker.write().unwrap_or_else(PoisonError::into_inner),
-                        &connected,
+                        &others,
                     );
                 }
                 Job::Save => file.save(self.broker(Broker::notifications_setting)),

@@ -67,3 +67,19 @@ async fn a_message_reaches_the_subscribers_of_all_nodes_once_and_in_order() {
     }
     assert!(first.try_recv().is_err() && second.try_recv().is_err());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_message_of_a_node_reaches_earlier_subscribers() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let configs = configs(dir.path(), 3);
+    let mut nodes = Vec::from_iter(configs.iter().map(|config| start(config).expect("started")));
+    super::put(&nodes[2], "joined".to_owned(), String::new()).await;
+    nodes.remove(2).shut_down().await;
+    let received = subscribe(&nodes[0], &[(Kind::Channel, "news")]).await;
+
+    let restarted = start(&configs[2]).expect("started");
+    restarted.handle().pubsub().informed().await;
+
+    assert_eq!(publish(&restarted, "news", "first"), 1);
+    assert_eq!(received.recv_timeout(Duration::from_secs(10)).expect("in time"), "first");
+}
