@@ -43,6 +43,32 @@ pub(super) const NO_AGREED_TIME: &str =
     "too few clocks of the cluster agree, so its time is unknown (see `quorate status`)";
 const OWN_CLOCK: &str = "without a cluster, only the clock of this machine tells the time";
 
+/// A moment that a command waits for. Times are those of the cluster.
+struct RecentMoment {
+    at_ms: i64,
+    /// When the command has begun.
+    asked_ms: i64,
+    waited: Duration,
+}
+
+impl RecentMoment {
+    /// Whether the backup has yet to get it. `ends_ms` has the last moment of each keyspace that has
+    /// had one name, or `None` for one without any.
+    fn is_due(&self, ends_ms: &[Option<i64>]) -> bool {
+        // An end that is long ago is that of a former keyspace, unless it is the newest one. Then
+        // the backup has stalled, and the next leader continues it.
+        let has_stalled = ends_ms.iter().flatten().max().is_some_and(|ms| *ms < self.at_ms);
+        let just_before = self.asked_ms - CATCH_UP.as_millis() as i64..self.at_ms;
+        let is_behind = ends_ms.iter().any(|end| end.is_none_or(|ms| just_before.contains(&ms)));
+
+        // After the clocks were set back, the backup has this time from before that, without the
+        // newest keys.
+        let latest_ms = self.asked_ms + (self.waited + AHEAD_MAX).as_millis() as i64;
+        let is_ahead = ends_ms.iter().flatten().any(|ms| *ms > latest_ms);
+        has_stalled || is_behind || is_ahead
+    }
+}
+
 pub(super) struct Archive<'a> {
     context: &'a Context,
     /// `None` if a node reads the objects.
@@ -209,8 +235,7 @@ impl<'a> Archive<'a> {
     /// Waits a few seconds for a moment that the running backup is about to get.
     pub fn catch_up(&mut self, name: &str, at_ms: i64) -> Result<(), Failure> {
         let now_ms = self.info.unix_ms;
-        let wait_ms = CATCH_UP.as_millis() as i64;
-        if at_ms.abs_diff(now_ms) >= wait_ms.unsigned_abs() {
+        if Duration::from_millis(at_ms.abs_diff(now_ms)) >= CATCH_UP {
             return Ok(());
         }
 
@@ -221,23 +246,10 @@ impl<'a> Archive<'a> {
             });
             needed.map(|keyspace| keyspace.windows.last().map(|last| last.until_ms)).collect()
         };
-        let is_behind =
-            |end_ms: Option<i64>| end_ms.is_none_or(|ms| (now_ms - wait_ms..at_ms).contains(&ms));
-        // After the clocks were set back, the backup has this time from before that, without the
-        // newest keys.
         let started = Instant::now();
-        let is_ahead = |end_ms: Option<i64>| {
-            end_ms > Some(now_ms + (started.elapsed() + AHEAD_MAX).as_millis() as i64)
-        };
-
-        let must_wait = |ends_ms: Vec<Option<i64>>| {
-            // An end that is long ago is that of a former keyspace, unless it is the newest one.
-            // Then the backup has stalled, and the next leader continues it.
-            let has_stalled = ends_ms.iter().flatten().max().is_some_and(|ms| *ms < at_ms);
-            has_stalled || ends_ms.into_iter().any(|end_ms| is_behind(end_ms) || is_ahead(end_ms))
-        };
         self.wait_while(|manifest| {
-            [name, DEFAULT_KEYSPACE].into_iter().any(|name| must_wait(ends_ms(manifest, name)))
+            let moment = RecentMoment { at_ms, asked_ms: now_ms, waited: started.elapsed() };
+            [name, DEFAULT_KEYSPACE].into_iter().any(|name| moment.is_due(&ends_ms(manifest, name)))
         })
     }
 
@@ -565,5 +577,25 @@ impl Source for Archive<'_> {
     fn on_fallback(&self, error: &ReadError) {
         self.progress
             .suspend(|| eprintln!("warning: {error}; the restore begins with an older snapshot"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, RecentMoment};
+
+    #[test]
+    fn a_command_waits_for_a_moment_that_the_backup_is_about_to_get() {
+        let moment = RecentMoment { at_ms: 99_000, asked_ms: 100_000, waited: Duration::ZERO };
+        for (backup, ends_ms, is_due) in [
+            ("has it", &[Some(99_500)][..], false),
+            ("has just begun", &[None], true),
+            ("is a little behind", &[Some(96_000)], true),
+            ("has stalled", &[Some(40_000)], true),
+            ("has it, and a former keyspace", &[Some(40_000), Some(99_500)], false),
+            ("is from before the clocks were set back", &[Some(160_000)], true),
+        ] {
+            assert_eq!(moment.is_due(ends_ms), is_due, "the backup {backup}");
+        }
     }
 }
