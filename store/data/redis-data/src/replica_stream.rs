@@ -2,8 +2,8 @@
 //!
 //! **Problem:** the log has effects, such as "remove the elements 3 and 7", and a replica executes
 //! only commands. **Idea:** most effects are one command. The others need the value that they
-//! change, so each effect is translated just before it is applied. After a few rare ones, the whole
-//! value is sent.
+//! change, so each effect is translated just before it is applied. A few rare ones have no command.
+//! They make their key *stale*: it gets no further commands, and its whole value is sent once.
 //!
 //! **Invariant:** a server that had the keys of the dataset has them again after these commands, if
 //! it lets nothing expire by itself. Only the times of a stream's consumers can differ, and it gets
@@ -25,6 +25,7 @@ use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::{double_text, put_request};
 use quorate_types::bug;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 /// A command has at most this many elements. The number is even, so that pairs stay together.
@@ -42,9 +43,11 @@ pub struct ReplicaStream {
     marker: Bytes,
     /// What is added to the times of the present effect.
     ahead_ms: i64,
+    /// The databases and keys that wait for [`ReplicaStream::send_stale`].
+    stale: BTreeSet<(u16, Bytes)>,
 }
 
-/// The key whose whole value must be sent after an effect, if any.
+/// The key that an effect makes stale, if any.
 type Resent<'a> = Option<&'a Bytes>;
 
 impl ReplicaStream {
@@ -52,31 +55,51 @@ impl ReplicaStream {
     #[must_use]
     pub fn new(secret: u64) -> ReplicaStream {
         let marker = format!("quorate-marker-{secret:016x}").into();
-        ReplicaStream { out: Vec::new(), database: None, marker, ahead_ms: 0 }
+        let stale = BTreeSet::new();
+        ReplicaStream { out: Vec::new(), database: None, marker, ahead_ms: 0, stale }
     }
 
     /// Applies an effect, and adds its commands. The wall clock is `ahead_ms` ahead of the times in
-    /// the dataset. Scripts and the records of transactions have no commands.
+    /// the dataset. Scripts and the records of transactions have no commands. Call
+    /// [`ReplicaStream::send_stale`] before the next dataset, and before this one is split.
     ///
     /// # Panics
     /// As [`Dataset::apply`].
     pub fn apply(&mut self, dataset: &mut Dataset, effect: &Effect, ahead_ms: i64) {
         self.ahead_ms = ahead_ms;
         let before = (self.out.len(), self.database);
-        let mut resent = None;
-        if effect.database < dataset.databases() {
+        let mut stale = None;
+        if self.is_stale(effect) {
+            stale = destination(effect);
+        } else if effect.database < dataset.databases() {
             self.select(effect.database);
-            resent = self.change(dataset, effect);
+            stale = self.change(dataset, effect).map(|key| (effect.database, key));
         } else if effect.database == dataset.library_database() {
             self.change_library(&effect.change);
         }
 
         // A log can have effects that change nothing. Their commands could fail.
-        if !dataset.apply(effect).changed {
+        if dataset.apply(effect).changed {
+            self.stale.extend(stale.map(|(database, key)| (database, key.clone())));
+        } else {
             self.out.truncate(before.0);
             self.database = before.1;
-        } else if let Some(held) = resent.and_then(|key| dataset.get(effect.database, key)) {
-            self.restore(held);
+        }
+    }
+
+    fn is_stale(&self, effect: &Effect) -> bool {
+        let key = effect.change.key().filter(|_| !self.stale.is_empty());
+        key.is_some_and(|key| self.stale.contains(&(effect.database, key.clone())))
+    }
+
+    /// Adds the values of the keys whose effects had no commands. `dataset` has got these effects.
+    pub fn send_stale(&mut self, dataset: &Dataset) {
+        for (database, key) in std::mem::take(&mut self.stale) {
+            self.select(database);
+            match dataset.get(database, &key) {
+                Some(held) => self.restore(held),
+                None => self.put(&[b"DEL", &key]),
+            }
         }
     }
 
@@ -102,7 +125,11 @@ impl ReplicaStream {
     }
 
     /// The commands since the last call, between `MULTI` and `EXEC`. Empty if there are none.
+    ///
+    /// # Panics
+    /// If keys wait for [`ReplicaStream::send_stale`].
     pub fn take_transaction(&mut self) -> Bytes {
+        assert!(self.stale.is_empty(), "a transaction has all changes of its keys");
         if !self.out.is_empty() {
             self.put(&[b"EXEC"]);
         }
@@ -408,6 +435,16 @@ impl ReplicaStream {
             let command = head.iter().copied().chain(some.iter().map(AsRef::as_ref));
             self.put(&Vec::from_iter(command));
         }
+    }
+}
+
+/// The other key that gets the value of this effect's key, with its database.
+fn destination(effect: &Effect) -> Option<(u16, &Bytes)> {
+    match &effect.change {
+        Change::Rename { to, .. } => Some((effect.database, to)),
+        Change::Copy { to_database, to, .. } => Some((*to_database, to)),
+        Change::Move { key, to_database } => Some((*to_database, key)),
+        _ => None,
     }
 }
 

@@ -59,6 +59,7 @@ impl Chain {
 
     /// Nothing expires in a replica, so its commands run in 1970.
     fn replicate(&mut self) {
+        self.stream.send_stale(&self.follower);
         let mut parser = RequestParser::new(RequestLimits::default());
         parser.feed(&self.stream.take_transaction());
 
@@ -142,6 +143,7 @@ fn run(seed: u64, server: Option<&Server>) {
             chain.follow(&due);
         }
         if rng.chance(1, 20) {
+            chain.stream.send_stale(&chain.follower);
             chain.ahead_ms = rng.below(60_000) as i64;
             chain.stream.renew_deadlines(&chain.follower, chain.ahead_ms);
         }
@@ -184,4 +186,32 @@ fn run_rare_commands(server: Option<&Server>) {
         chain.evaluate(words(line), UnixMs(1_000), 0);
         chain.compare(&&line[..line.len().min(60)]);
     }
+
+    // Each first command makes its key stale, and the others are in the same transaction.
+    for lines in [
+        "XGROUP CREATE a g $ MKSTREAM, XADD a 1-1 x y, COPY a b DB 1, RENAME a c, RPUSH a 1",
+        "XSETID c 5-5, MOVE c 1, SET c 1",
+        "XGROUP CREATE d g $ MKSTREAM, RENAME c d, APPEND d 2",
+        "XGROUP CREATE e g $ MKSTREAM, DEL e",
+    ] {
+        lines.split(", ").for_each(|line| chain.evaluate(words(line), UnixMs(1_000), 0));
+        chain.compare(&lines);
+    }
+}
+
+#[test]
+fn a_transaction_has_a_whole_value_at_most_once() {
+    let mut chain = Chain::new(None);
+    let value = "x".repeat(100_000);
+    chain.evaluate(words(&format!("XADD s0 1-1 field {value}")), UnixMs(0), 0);
+    chain.replicate();
+
+    for number in 0..50 {
+        chain.evaluate(words(&format!("XSETID s{number} 2-{number}")), UnixMs(0), 0);
+        chain.evaluate(words(&format!("RENAME s{number} s{}", number + 1)), UnixMs(0), 0);
+    }
+    chain.stream.send_stale(&chain.follower);
+
+    assert!(chain.stream.clone().take_transaction().len() < 2 * value.len());
+    chain.compare(&"the renames");
 }

@@ -157,6 +157,7 @@ impl FollowedShard {
                 return Err(wrong_hash);
             }
         }
+        stream.send_stale(&self.dataset);
 
         assert_eq!(self.cursor.applied, to.applied, "the segments have no hole");
         self.cursor = to;
@@ -189,6 +190,7 @@ impl FollowedShard {
         let Payload::Command(command) = &entry.payload else { return None };
         let at = RedisEntry::split_at(command)?;
         reach!("follower: a shard was split");
+        stream.send_stale(&self.dataset);
         let dataset = self.dataset.split_off(at);
         let cursor = Cursor::after_split(entry.index);
         let child = FollowedShard::new(at.into(), dataset, cursor, self.last, self.ahead_ms);
@@ -239,6 +241,7 @@ impl FollowedShard {
                 }
             }
         }
+        stream.send_stale(&self.dataset);
 
         let shift_ms = shown_ahead_ms(self.ahead_ms);
         if shift_ms.abs_diff(self.shift_ms) > DRIFT_MAX_MS {
