@@ -425,6 +425,28 @@ impl Dataset {
         self.budget.set_limit(limit);
     }
 
+    /// Lets commands have any size. This is for a dataset without a log, and without other clients
+    /// to protect.
+    pub fn lift_limits(&mut self) {
+        // Sums of these must not overflow.
+        self.set_request_limit(RequestLimit { memory_bytes: usize::MAX / 4, steps: u64::MAX / 4 });
+        self.write_limits.entry_len_max_bytes = usize::MAX / 4;
+    }
+
+    /// The capacity of a whole log entry.
+    pub(crate) fn entry_len_max_bytes(&self) -> usize {
+        self.write_limits.entry_len_max_bytes
+    }
+
+    /// An empty dataset with one database, in which a part of the present request can be tried.
+    pub(crate) fn for_trial(&self) -> Dataset {
+        let mut trial = Dataset::new(1);
+        trial.set_wall_clock_ahead(self.ahead_ms());
+        trial.set_request_limit(self.budget.limit());
+        trial.budget.begin();
+        trial
+    }
+
     /// Limits the [steps](Dataset::steps) of all further requests together, for a thread that has
     /// other work. `None` ends that limit.
     #[inline]

@@ -118,3 +118,29 @@ impl Mirror {
         Ok(mirror)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Bytes, Command, Mirror, Reply, UnixMs};
+    use quorate_redis_data::ENTRY_LEN_MAX_BYTES;
+
+    #[test]
+    #[ignore = "slow"]
+    fn a_command_can_be_larger_than_a_log_entry() {
+        let value = Bytes::from(vec![0; ENTRY_LEN_MAX_BYTES / 2 + 1]);
+        let mut mirror = Mirror::default();
+        for id in ["1-1", "2-1"] {
+            let add = ["XADD", "events", id, "field"].map(Bytes::from);
+            mirror
+                .execute(0, [&add[..], std::slice::from_ref(&value)].concat(), UnixMs(0))
+                .unwrap();
+        }
+
+        let dump = Command::parse(vec!["DUMP".into(), "events".into()], 0).unwrap();
+        let Some(Reply::Bulk(dumped)) = mirror.evaluate(&dump, UnixMs(0)) else {
+            panic!("no dump")
+        };
+        let restore = vec!["RESTORE".into(), "copy".into(), "0".into(), dumped];
+        assert_eq!(mirror.execute(0, restore, UnixMs(0)), Ok(()));
+    }
+}

@@ -14,7 +14,7 @@ use crate::temporary_file::TemporaryFile;
 use quorate_redis_data::transfer::{Counts, Obstacle, Pass, Target, TransferResponse, Values};
 use quorate_redis_data::value::Value;
 use quorate_redis_data::{
-    Change, DATABASES_DEFAULT, Dataset, Effect, LocalExport, RequestLimit, SlicesHash, UnixMs,
+    Change, DATABASES_DEFAULT, Dataset, Effect, LocalExport, SlicesHash, UnixMs,
 };
 use quorate_types::Bytes;
 use quorate_types::codec::{Codec, decode_whole};
@@ -68,7 +68,7 @@ pub enum ValueFileError {
 /// A dataset for a command, which has no other clients to protect.
 pub(crate) fn empty_dataset() -> Dataset {
     let mut dataset = Dataset::with_seed(DATABASES_DEFAULT, random_hash_seed());
-    dataset.set_request_limit(RequestLimit { memory_bytes: usize::MAX / 4, steps: u64::MAX / 4 });
+    dataset.lift_limits();
     dataset
 }
 

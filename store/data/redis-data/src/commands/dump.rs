@@ -8,13 +8,12 @@ use crate::commands::hash_expiry::{self, Time};
 use crate::commands::{sorted_set, stream};
 use crate::context::{Edit, View};
 use crate::databases::effect::{Change, Expiry};
-use crate::dataset::Dataset;
 use crate::failure::Failure;
 use crate::inspect::Held;
 use crate::rdb::{Item, Kind, Part, ReadError, Reader, Writer};
 use crate::spec::CommandResult;
 
-use crate::limits::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
+use crate::limits::write_limits::VALUE_LEN_MAX_BYTES;
 use crate::value::{End, SortedSet, StreamChange, StringEncoding};
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -164,7 +163,7 @@ pub(crate) fn restore(edit: &mut Edit<'_>) -> CommandResult {
 /// Reads the value, which can be much longer than the request: a short one can expand to a thousand
 /// times its size.
 fn read(edit: &mut Edit<'_>, key: &Bytes) -> Result<Vec<Item>, Failure> {
-    let mut reader = Reader::of_value(edit.argument(3), key, ENTRY_LEN_MAX_BYTES)
+    let mut reader = Reader::of_value(edit.argument(3), key, edit.dataset.entry_len_max_bytes())
         .map_err(|_| Failure::fixed("ERR DUMP payload version or checksum are wrong"))?;
     let mut items = Vec::new();
     loop {
@@ -269,8 +268,7 @@ fn with_commands(
     }
 
     // The commands run on an empty dataset, so that nothing remains if one of them fails.
-    let mut dataset = Dataset::new(1);
-    dataset.set_wall_clock_ahead(edit.dataset.ahead_ms());
+    let mut dataset = edit.dataset.for_trial();
     let mut effects = Vec::new();
     let dataset = &mut dataset;
     let arguments = edit.arguments;

@@ -11,7 +11,7 @@ use crate::context::Edit;
 use crate::dataset::Dataset;
 use crate::failure::Failure;
 use crate::limits::request_budget::{EDIT_STEPS, ELEMENT_LEN_BYTES};
-use crate::limits::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
+use crate::limits::write_limits::VALUE_LEN_MAX_BYTES;
 use crate::spec::Spec;
 use crate::value::{Element, Value};
 use bytes::Bytes;
@@ -100,8 +100,11 @@ impl Edit<'_> {
             return Err(ENTRY_FULL);
         }
         // The encoding of a value is a little longer than the value.
-        let len_max_bytes =
-            if spec.name == "restore" { ENTRY_LEN_MAX_BYTES } else { VALUE_LEN_MAX_BYTES };
+        let len_max_bytes = if spec.name == "restore" {
+            self.dataset.entry_len_max_bytes()
+        } else {
+            VALUE_LEN_MAX_BYTES
+        };
         let is_short = |argument: &Bytes| argument.len() <= len_max_bytes;
         if self.arguments.iter().all(is_short) { Ok(()) } else { Err(Failure::TOO_LONG) }
     }
@@ -109,7 +112,8 @@ impl Edit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
+    use super::VALUE_LEN_MAX_BYTES;
+    use crate::ENTRY_LEN_MAX_BYTES;
     use crate::limits::cache_budget::ProcessMemory;
     use crate::limits::node_memory::MemoryMeter;
     use crate::{Command, Dataset, Eviction, EvictionPolicy, Outcome, UnixMs};

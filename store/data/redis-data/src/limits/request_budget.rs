@@ -106,6 +106,10 @@ impl Default for RequestBudget {
 }
 
 impl RequestBudget {
+    pub(crate) fn limit(&self) -> RequestLimit {
+        self.limit
+    }
+
     pub(crate) fn set_limit(&mut self, limit: RequestLimit) {
         self.limit = limit;
     }

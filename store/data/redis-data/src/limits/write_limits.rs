@@ -36,6 +36,8 @@ pub(crate) struct WriteLimits {
     before_bytes: u64,
     /// The remaining capacity of the current log entry.
     entry_len_bytes: usize,
+    /// The capacity of a whole entry.
+    pub(crate) entry_len_max_bytes: usize,
 }
 
 impl Default for WriteLimits {
@@ -46,6 +48,7 @@ impl Default for WriteLimits {
             full_at_bytes: None,
             before_bytes: 0,
             entry_len_bytes: usize::MAX,
+            entry_len_max_bytes: ENTRY_LEN_MAX_BYTES,
         }
     }
 }
@@ -125,7 +128,7 @@ impl WriteLimits {
 
     /// The next effects go into a new log entry.
     pub(crate) fn begin_entry(&mut self, memory_bytes: u64) {
-        self.entry_len_bytes = ENTRY_LEN_MAX_BYTES;
+        self.entry_len_bytes = self.entry_len_max_bytes;
         self.before_bytes = memory_bytes;
     }
 
