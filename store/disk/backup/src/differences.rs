@@ -4,8 +4,9 @@
 //! one side if it is about to expire on the other one.
 
 use crate::sort::Sorter;
-use crate::value_file::{ValueFile, ValueFileError};
+use crate::value_file::{BEFORE_ALL, ValueFile, ValueFileError};
 use quorate_redis_data::transfer::Summary;
+use quorate_redis_data::value::Value;
 use quorate_redis_data::{DATABASES_DEFAULT, UnixMs};
 use quorate_types::Bytes;
 use quorate_types::codec::{Codec, decode_whole};
@@ -25,10 +26,10 @@ pub enum Difference {
     Deadline,
 }
 
-/// The result of a comparison. Libraries of functions count as keys of the database 16.
+/// The result of a comparison. A library of functions differs as a key of the database 16.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub struct Differences {
-    /// The keys of either side.
+    /// The keys of either side, without libraries.
     pub compared: u64,
     pub count: u64,
     /// The first ones, with their databases.
@@ -48,15 +49,22 @@ impl Differences {
         let cutoff = UnixMs(now.0 + SAME_DEADLINE_MS);
         let mut sorter = Sorter::new(std::env::temp_dir());
         for (is_copy, file) in [(false, original), (true, copy)] {
-            for page in file.without_expired_fields(cutoff)?.checks() {
+            let file = file.without_expired_fields(cutoff)?;
+            for page in file.checks() {
                 for check in page?.checks.iter().filter(|it| it.database <= DATABASES_DEFAULT) {
-                    let name = [&[check.database as u8], &check.key[..]].concat();
+                    let name = sort_key(check.database, &check.key, None);
                     sorter.push(name, (is_copy, check.summary).encoded())?;
                 }
             }
+            for_each_field_deadline(&file, |name, at_ms| {
+                let summary = Summary { len: 0, digest: None, left_ms: Some(at_ms) };
+                sorter.push(name, (is_copy, Some(summary)).encoded())
+            })?;
         }
 
         let mut differences = Differences::default();
+        // A key is followed by its fields, and counts as different only once.
+        let mut is_key_equal = true;
         let mut pairs = sorter.finish()?.peekable();
         while let Some(pair) = pairs.next() {
             let (name, first) = pair?;
@@ -68,21 +76,59 @@ impl Differences {
                     decode_whole(side.into()).map_err(io::Error::other)?;
                 sides[usize::from(is_copy)] = summary;
             }
-            differences.add(name, difference(sides, cutoff));
+
+            let (database, key, field): SortKey =
+                decode_whole(name.into()).map_err(io::Error::other)?;
+            if field.is_none() {
+                differences.compared += u64::from(database < DATABASES_DEFAULT);
+                is_key_equal = true;
+            }
+            if let Some(difference) = difference(sides, cutoff).filter(|_| is_key_equal) {
+                differences.add(database, key, difference);
+                is_key_equal = false;
+            }
         }
         Ok(differences)
     }
 
-    fn add(&mut self, name: Vec<u8>, difference: Option<Difference>) {
-        self.compared += 1;
-        let Some(difference) = difference else { return };
-
+    fn add(&mut self, database: u16, key: Bytes, difference: Difference) {
         self.count += 1;
         if self.examples.len() < EXAMPLES_MAX {
-            let name = Bytes::from(name);
-            self.examples.push((name[0].into(), name.slice(1..), difference));
+            self.examples.push((database, key, difference));
         }
     }
+}
+
+/// A database, a key, and possibly a field of that key.
+type SortKey = (u16, Bytes, Option<Bytes>);
+
+fn sort_key(database: u16, key: &[u8], field: Option<&[u8]>) -> Vec<u8> {
+    let name: SortKey = (database, Bytes::copy_from_slice(key), field.map(Bytes::copy_from_slice));
+    name.encoded()
+}
+
+/// The digest of a hash says only which fields expire, because the clocks of two servers differ.
+fn for_each_field_deadline(
+    file: &ValueFile,
+    mut visit: impl FnMut(Vec<u8>, i64) -> io::Result<()>,
+) -> Result<(), ValueFileError> {
+    if !file.has_expiring_fields() {
+        return Ok(());
+    }
+
+    for part in file.datasets() {
+        let part = part?;
+        for database in 0..part.databases() {
+            for held in part.entries(database, BEFORE_ALL) {
+                let Value::Hash(hash) = held.value else { continue };
+                for field in hash.fields() {
+                    let Some(at_ms) = field.expires_at_ms else { continue };
+                    visit(sort_key(database, held.key, Some(&field.name)), at_ms)?;
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The times in the summaries are deadlines.
@@ -124,6 +170,7 @@ mod tests {
 
     #[test]
     fn only_what_is_about_to_expire_may_differ() {
+        let expiring = "HSET b x 1 y 1, HPEXPIREAT b 60000 FIELDS 2 x y";
         for (original, copy, expected) in [
             ("SET a 1, SADD b x y", "SADD b y x, SET a 1", None),
             ("SET a 1, SET b 1", "SET a 1", Some(Difference::Missing)),
@@ -135,6 +182,12 @@ mod tests {
             ("SET b 1", "SET b 1 PXAT 9000", Some(Difference::Deadline)),
             ("HSET b x 1", "HSET b x 1 y 2, HPEXPIREAT b 9000 FIELDS 1 y", None),
             ("HSET b x 1", "HSET b x 1, HPEXPIREAT b 60000 FIELDS 1 x", Some(Difference::Value)),
+            (expiring, "HSET b x 1 y 1, HPEXPIREAT b 61000 FIELDS 2 x y", None),
+            (
+                expiring,
+                "HSET b x 1 y 1, HPEXPIREAT b 70000 FIELDS 2 x y",
+                Some(Difference::Deadline),
+            ),
         ] {
             let found = Differences::between(data(original), data(copy), UnixMs(10_000)).unwrap();
             let expected = Vec::from_iter(expected.map(|kind| (0, Bytes::from("b"), kind)));

@@ -217,6 +217,11 @@ impl ValueFile {
         self.parts.iter().map(|part| self.load_part(part))
     }
 
+    #[must_use]
+    pub fn has_expiring_fields(&self) -> bool {
+        self.first_field_deadline_ms < i64::MAX
+    }
+
     /// The same data without the fields of hashes that expire before `cutoff`. If there are any,
     /// all parts are written again. A hash without another field counts as expired.
     pub fn without_expired_fields(self, cutoff: UnixMs) -> Result<ValueFile, ValueFileError> {
