@@ -139,10 +139,18 @@ fn only_a_command_promotes_a_standby() {
 
     let unconfirmed = run(&["backup", "promote", "--follower", &url]);
     assert!(!unconfirmed.status.success());
-    let promoted = run(&["backup", "promote", "--follower", &url, "--yes"]);
+    assert!(!root(&standby, "status").contains("load-running"));
+
+    // A client has come too early.
+    copy.check("MSET last 0 early 1", "OK");
+    let refused = run(&["backup", "promote", "--follower", &url, "--yes"]);
+    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("already contains 2 keys"));
+
+    let promoted = run(&["backup", "promote", "--follower", &url, "--yes", "--replace"]);
     assert!(promoted.status.success(), "{promoted:?}");
     assert!(import.wait().success());
-    copy.check("MGET last elsewhere", "[Bulk(b\"1\"), Bulk(b\"1\")]");
+    copy.check("MGET last elsewhere early", "[Bulk(b\"1\"), Bulk(b\"1\"), Bulk(b\"1\")]");
 }
 
 #[test]

@@ -127,6 +127,7 @@ impl Attacker {
             sealed: None,
             is_approved: false,
             overwrites_nothing: false,
+            is_standby: false,
         };
         Attacker { web: Web::as_user(cluster.endpoint(0), "shop"), load, job: 0 }
     }

@@ -18,7 +18,7 @@ use quorate_health::status::{
     Restorable, SagaStatus, SlowRequest, UserUsage,
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus, UserCounters};
-use quorate_membership::{ClusterMetadata, Task, Withheld};
+use quorate_membership::{ClusterMetadata, Load, Task, Withheld};
 use quorate_node::AutoCompaction;
 use quorate_os::{Process, available_memory_bytes};
 use quorate_redis_server::{AccountUsage, Purpose};
@@ -44,7 +44,10 @@ fn jobs(metadata: &ClusterMetadata) -> Vec<quorate_health::status::JobStatus> {
         let info = JobInfo::of(metadata, id, job);
         let note = info.remark();
         let JobInfo { phase, summary, needs_operator, advanced_s, .. } = info;
-        let is_load = matches!(&job.task, Task::Load(load) if load.into.is_some());
+        // A standby that follows is the normal state of its cluster.
+        let is_follower = |load: &Load| load.is_standby && load.sealed.is_none();
+        let is_load =
+            matches!(&job.task, Task::Load(load) if load.into.is_some() && !is_follower(load));
         let is_partial = is_load && phase == JobPhase::Finishing;
         quorate_health::status::JobStatus {
             id,

@@ -28,6 +28,8 @@ pub struct Load {
     pub is_approved: bool,
     /// Whether the job fails if a loaded Redis key is present.
     pub overwrites_nothing: bool,
+    /// Whether it is meant to receive data until a disaster.
+    pub is_standby: bool,
 }
 
 /// The command has sent and compared all its keys.
@@ -103,7 +105,7 @@ pub struct Sample {
 layout! {
     struct Preview { databases, samples, shows_parts }
     struct Sample { database, key, existed, exists }
-    struct Load { source, token, declaration, into, len_bytes, sealed, is_approved, overwrites_nothing }
+    struct Load { source, token, declaration, into, len_bytes, sealed, is_approved, overwrites_nothing, is_standby }
     struct Sealed { epoch, keys, expiring }
     struct Merge { mode, selection }
     struct Selection { databases, prefixes, excluded }

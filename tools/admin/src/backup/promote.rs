@@ -1,8 +1,10 @@
 //! `quorate backup promote`.
 
+use super::follow::LAG_USUAL_MAX_MS;
 use super::moment::show;
 use super::remote::{self, Info, Remote, RemoteTls};
-use crate::import::standby::{PROMOTE, StandbyState};
+use crate::import::standby::{PROMOTE, Promotion, StandbyState};
+use crate::job::interrupted;
 use quorate_command::confirmation::Confirmation;
 use quorate_command::connection::block_on;
 use quorate_command::failure::Failure;
@@ -14,8 +16,6 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// A standby compares all its data before it serves.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(3600);
-/// With a smaller lag, the source is still running.
-const RUNNING_LAG_MAX_MS: i64 = 15_000;
 
 /// Let a standby cluster serve the data that it has followed
 #[derive(clap::Args, Debug)]
@@ -23,7 +23,9 @@ const RUNNING_LAG_MAX_MS: i64 = 15_000;
   quorate backup promote
   quorate backup promote --follower valkeys://:password@10.1.0.9:6380 --standby 10.1.0.1:6379 --yes
 
-A standby is a cluster that `quorate import --follow` fills from the port of `quorate backup follow`. Its clients see nothing until this command. It names the last moment that the standby will have, and asks. Later writes are lost.
+A standby is a cluster that `quorate import --follow` fills from the port of `quorate backup follow`. Its clients see nothing until this command. It shows the time up to which the standby has all writes, and asks you to confirm. Later writes are lost.
+
+If the standby cannot be promoted, the command says why, and the standby keeps following.
 
 The command cannot stop the old cluster. Keep its clients away from it, or both sides accept different writes.")]
 pub(crate) struct Args {
@@ -33,6 +35,14 @@ pub(crate) struct Args {
     /// Which standby, if the follower has several: the first address that its import sends data to
     #[arg(long, value_name = "HOST:PORT")]
     standby: Option<String>,
+    /// Promote it although clients have written keys to it. The followed data overwrites keys that
+    /// are in both; all others stay
+    #[arg(long)]
+    replace: bool,
+    /// Do not compare the standby with a dump of the follower. Its import then needs twice the
+    /// memory
+    #[arg(long)]
+    no_compare: bool,
     /// Print JSON instead of text
     #[arg(long)]
     json: bool,
@@ -42,9 +52,13 @@ pub(crate) struct Args {
     tls: RemoteTls,
 }
 
-/// The names of the standbys, with their states.
-fn standbys(info: &Info) -> impl Iterator<Item = (&str, &str)> {
-    (0..).map_while(|number| info.text(&format!("standby{number}"))?.split_once(','))
+/// The names of the standbys, with their states and their last refusals.
+fn standbys(info: &Info) -> impl Iterator<Item = (&str, &str, &str)> {
+    (0..).map_while(|number| {
+        let (name, rest) = info.text(&format!("standby{number}"))?.split_once(',')?;
+        let (state, refusal) = rest.split_once(',')?;
+        Some((name, state, refusal))
+    })
 }
 
 impl Args {
@@ -60,12 +74,15 @@ impl Args {
             "This lets the cluster at {name} serve the writes until {}. It gets no later ones.",
             show(at_ms)
         );
-        if info.number("lag_ms").is_some_and(|lag_ms: i64| lag_ms < RUNNING_LAG_MAX_MS) {
+        if info.number("lag_ms").is_some_and(|lag_ms: i64| lag_ms < LAG_USUAL_MAX_MS) {
             effect += "\nwarning: the old cluster still writes its backup, so it is running. Stop its writers first, and wait until that moment is later than their last write.";
+        } else {
+            effect += "\nwarning: the backup has stopped, but the old cluster may still run. Keep its clients away from it.";
         }
         self.confirmation.ask(&effect)?;
 
-        block_on(promote(&follower, name))?;
+        let promotion = Promotion { replaces: self.replace, skips_comparison: self.no_compare };
+        block_on(promote(&follower, name, promotion))?;
         if self.json {
             return Ok(print_json(&json!({ "standby": name, "moment_ms": at_ms }))?);
         }
@@ -77,8 +94,8 @@ impl Args {
     }
 
     fn choose<'a>(&self, follower: &Remote<'_>, info: &'a Info) -> Result<&'a str, Failure> {
-        let waiting = standbys(info).filter(|(_, state)| *state != StandbyState::Promoted.name());
-        let names = Vec::from_iter(waiting.map(|(name, _)| name));
+        let waiting = standbys(info).filter(|(_, state, _)| *state != StandbyState::PROMOTED);
+        let names = Vec::from_iter(waiting.map(|(name, ..)| name));
         let is_wanted = |name: &&&str| self.standby.as_ref().is_none_or(|wanted| wanted == *name);
 
         match Vec::from_iter(names.iter().filter(is_wanted))[..] {
@@ -91,16 +108,32 @@ impl Args {
     }
 }
 
-async fn promote(follower: &Remote<'_>, name: &str) -> Result<(), Failure> {
-    let unknown = |why: &dyn std::fmt::Display| {
-        Failure::OutcomeUnknown(format!(
-            "{why}. The output of the import, and `quorate job list` in the cluster at {name}, show whether it was promoted"
-        ))
+async fn promote(follower: &Remote<'_>, name: &str, promotion: Promotion) -> Result<(), Failure> {
+    let ended = tokio::select! {
+        biased;
+        _ = interrupted() => Err(Failure::new("interrupted, but the promotion continues")),
+        ended = order_and_wait(follower, name, promotion) => ended,
     };
 
-    let ordered = follower.ask(&[PROMOTE.as_bytes(), name.as_bytes()]).await;
-    if ordered.map_err(|failure| unknown(&failure))? == Reply::Integer(0) {
-        return Err(Failure::new(format!("nothing was promoted: the standby {name} has ended")));
+    match ended {
+        Ok(None) => Ok(()),
+        Ok(Some(refusal)) => Err(Failure::new(format!("nothing was promoted: {refusal}"))),
+        Err(why) => Err(Failure::OutcomeUnknown(format!(
+            "{why}. The output of the import, and `quorate job list` in the cluster at {name}, show whether it was promoted"
+        ))),
+    }
+}
+
+/// Returns why nothing was promoted, if that is certain. After an error, the outcome is unknown.
+async fn order_and_wait(
+    follower: &Remote<'_>,
+    name: &str,
+    promotion: Promotion,
+) -> Result<Option<String>, Failure> {
+    let mut request = vec![PROMOTE.as_bytes(), name.as_bytes()];
+    promotion.options().for_each(|option| request.push(option));
+    if follower.ask(&request).await? == Reply::Integer(0) {
+        return Ok(Some(format!("the standby {name} has ended")));
     }
 
     let progress = progress_line("the standby compares its data ({elapsed})");
@@ -109,12 +142,17 @@ async fn promote(follower: &Remote<'_>, name: &str) -> Result<(), Failure> {
         progress.tick();
         tokio::time::sleep(POLL_INTERVAL).await;
 
-        let info = follower.follower_info().await.map_err(|failure| unknown(&failure))?;
-        match standbys(&info).find(|(other, _)| *other == name) {
-            Some((_, state)) if state == StandbyState::Promoted.name() => return Ok(()),
-            Some((_, state)) if state == StandbyState::Promoting.name() => {}
-            _ => return Err(unknown(&"the standby has lost its connection, or has failed")),
+        let info = follower.follower_info().await?;
+        match standbys(&info).find(|(other, ..)| *other == name) {
+            Some((_, StandbyState::PROMOTED, _)) => return Ok(None),
+            Some((_, StandbyState::PROMOTING, _)) => {}
+            Some((_, _, refusal)) if !refusal.is_empty() => {
+                return Ok(Some(format!(
+                    "{refusal}\nThe standby keeps following. Remove the cause and try again, or see --replace and --no-compare"
+                )));
+            }
+            _ => return Err(Failure::new("the standby has lost its connection, or has failed")),
         }
     }
-    Err(unknown(&"the standby has not ended within an hour"))
+    Err(Failure::new("the standby has not ended within an hour"))
 }

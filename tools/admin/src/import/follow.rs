@@ -10,11 +10,11 @@
 use super::Args;
 use super::changes::Changes;
 use super::primary::{Fetched, Primary, check_complete, read_dumps};
-use super::standby::{Order, Standby};
+use super::standby::{Promotion, Standby};
 use super::translate::{Translator, other_database};
 use crate::job::interrupted;
 use crate::load::dumps::Dump;
-use crate::load::feeder::{Feeder, fatal};
+use crate::load::feeder::{Feeder, Plan, fatal};
 use crate::load::jobs::{self, Source};
 use crate::load::memory::Memory;
 use crate::load::pages::{Files, send_page, send_pages};
@@ -26,7 +26,7 @@ use quorate_backup::{DumpReader, Mirror, ValueFile};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, progress_line, text};
 use quorate_control::jobs::Stop;
-use quorate_node::declaration::DATABASES_MAX;
+use quorate_node::declaration::{DATABASES_MAX, Keyspace};
 use quorate_redis_client::JoinError;
 use quorate_redis_data::transfer::{Counts, Pass};
 use quorate_redis_data::{LocalExport, UnixMs};
@@ -82,14 +82,11 @@ pub(super) async fn import(
         std::future::pending().await
     };
 
-    let is_ending = Cell::new(false);
     let obeying = async {
-        if let Some(standby) = standby {
-            standby.wait_for_order().await;
-            eprintln!("promoting the standby: applying the last changes");
-            is_ending.set(true);
+        match standby {
+            Some(standby) => match standby.ask_for_orders().await {},
+            None => std::future::pending().await,
         }
-        std::future::pending().await
     };
 
     let importing = async {
@@ -105,21 +102,21 @@ pub(super) async fn import(
             source,
             standby,
             lost: &lost,
-            is_ending: &is_ending,
+            has_signal: Cell::new(false),
             memory: Memory::measure(),
         };
-        import.run(files.into_iter().collect::<Result<_, _>>()?).await
+        let report = import.run(files.into_iter().collect::<Result<_, _>>()?).await?;
+        if let Some(standby) = standby {
+            standby.report_promoted().await;
+        }
+        Ok(report)
     };
 
-    let report = tokio::select! {
+    tokio::select! {
         never = receiving => never,
         never = obeying => never,
         report = importing => report,
-    }?;
-    if let Some(standby) = standby {
-        standby.report_promoted().await;
     }
-    Ok(report)
 }
 
 struct Import<'a> {
@@ -131,7 +128,8 @@ struct Import<'a> {
     standby: Option<&'a Standby<'a>>,
     /// Why no more changes arrive.
     lost: &'a Cell<Option<Failure>>,
-    is_ending: &'a Cell<bool>,
+    /// Whether a signal has ordered the end. A standby gets a promotion instead.
+    has_signal: Cell<bool>,
     memory: Memory,
 }
 
@@ -140,12 +138,30 @@ impl Import<'_> {
     async fn stopped(&self) -> Result<(), Failure> {
         match self.standby {
             Some(_) => interrupted().await,
-            None => self.args.stopped(self.is_ending).await,
+            None => self.args.stopped(&self.has_signal).await,
         }
     }
 
+    fn promotion(&self) -> Option<Promotion> {
+        self.standby.and_then(Standby::promotion)
+    }
+
+    fn is_ending(&self) -> bool {
+        self.has_signal.get() || self.promotion().is_some()
+    }
+
     fn skips_comparison(&self) -> bool {
-        self.args.no_compare || self.standby.map(Standby::order) == Some(Order::PromoteWithoutDump)
+        self.args.no_compare || self.promotion().is_some_and(|it| it.skips_comparison)
+    }
+
+    /// A standby checks itself that it overwrites nothing. If its job did, that would end it.
+    fn plans(&self, file: &ValueFile) -> Result<Vec<(&Keyspace, Plan)>, Failure> {
+        let mut plans = self.cluster.plans(self.source, file)?;
+        for (_, plan) in plans.iter_mut().filter(|_| self.standby.is_some()) {
+            plan.request.load.is_standby = true;
+            plan.request.load.overwrites_nothing = false;
+        }
+        Ok(plans)
     }
 
     async fn read(&self, files: Vec<Fetched>) -> Result<Dump, Failure> {
@@ -155,15 +171,15 @@ impl Import<'_> {
         read_dumps(reader, files, self.args.options.skip_unsupported).await
     }
 
-    /// Checks that a mirror with data of this size fits.
-    fn check_memory(&self, data_bytes: u64) -> Result<(), Failure> {
-        // Without a second dump, the import ends with a copy of the mirror.
-        let copies = if self.skips_comparison() { 2 } else { 1 };
+    /// Checks that a mirror with data of this size fits. Without a second dump, the import ends
+    /// with a copy of the mirror.
+    fn check_memory(&self, data_bytes: u64, skips_comparison: bool) -> Result<(), Failure> {
+        let copies = if skips_comparison { 2 } else { 1 };
         self.memory.check(copies * data_bytes, "--follow", "stop the writers and leave it out")
     }
 
     async fn run(&self, files: Vec<Fetched>) -> Result<Report, Failure> {
-        let Import { args, cluster, source, .. } = self;
+        let Import { args, cluster, .. } = self;
         let mut streams = Vec::new();
         for (number, file) in files.iter().enumerate() {
             let skips_unsupported = args.options.skip_unsupported;
@@ -177,11 +193,11 @@ impl Import<'_> {
         }
 
         let first = self.read(files).await?;
-        self.check_memory(first.file.memory_bytes.iter().sum())?;
+        self.check_memory(first.file.memory_bytes.iter().sum(), args.no_compare)?;
         let unsupported = first.report("").left_behind;
         // Keys would expire in a hidden keyspace without a leader, so that gets them at the end.
-        let planned = cluster
-            .plans(source, &first.file)?
+        let planned = self
+            .plans(&first.file)?
             .into_iter()
             .filter(|(keyspace, _)| keyspace.level.has_leader());
         let (followed, plans): (Vec<_>, Vec<_>) = planned.unzip();
@@ -200,10 +216,8 @@ impl Import<'_> {
         }
 
         let (file, mut report) = follower.last.expect("the follower has reached its end");
-        let others = cluster
-            .plans(source, &file)?
-            .into_iter()
-            .filter(|(keyspace, _)| !followed.contains(keyspace));
+        let others =
+            self.plans(&file)?.into_iter().filter(|(keyspace, _)| !followed.contains(keyspace));
         let plans = others.map(|(_, plan)| plan).collect();
         let mut files = Files { values: &file, checks: &file };
         done.extend(jobs::run(&cluster.api, plans, &mut files, self.stopped()).await?);
@@ -274,16 +288,52 @@ struct Follower<'a> {
     last: Option<(ValueFile, Report)>,
 }
 
+/// Why an import has not reached its end.
+enum Unfinished {
+    /// The mirror is whole, and can follow further changes.
+    Refused(Failure),
+    Failed(Failure),
+}
+
 impl Source for Follower<'_> {
     async fn send(&mut self, feeders: &[&Feeder<'_>]) -> Result<Counts, Stop> {
-        let Import { args, primaries, standby, is_ending, .. } = self.import;
         feeders.iter().for_each(|feeder| feeder.expect(self.mirror.dataset.counts().total()));
         let mut export = LocalExport::begin(&mut self.mirror.dataset);
         self.send_pass(&mut export, Pass::Copy, feeders).await?;
+
+        while self.last.is_none() {
+            self.follow(&mut export, feeders).await?;
+            match (self.finish().await, self.import.standby) {
+                (Ok(last), _) => self.last = Some(last),
+                (Err(Unfinished::Refused(reason)), Some(standby)) => {
+                    self.streams.iter_mut().for_each(|stream| stream.end = u64::MAX);
+                    standby.refuse(&reason.to_string()).await;
+                }
+                (Err(Unfinished::Refused(failure) | Unfinished::Failed(failure)), _) => {
+                    return Err(fatal(failure));
+                }
+            }
+        }
+
+        self.send_pass(&mut export, Pass::Follow, feeders).await?;
+        let (file, _) = self.last.as_ref().expect("the loop has set it");
+        send_pages(feeders, file.checks().take_while(|_| !self.import.skips_comparison())).await?;
+        Ok(file.counts.clone())
+    }
+}
+
+impl Follower<'_> {
+    /// Passes the changes on, until the end is ordered.
+    async fn follow(
+        &mut self,
+        export: &mut LocalExport,
+        feeders: &[&Feeder<'_>],
+    ) -> Result<(), Stop> {
+        let Import { args, primaries, standby, .. } = self.import;
         let mut has_caught_up = false;
-        while !is_ending.get() {
+        while !self.import.is_ending() {
             let is_idle = self.apply().map_err(fatal)?;
-            self.send_pass(&mut export, Pass::Follow, feeders).await?;
+            self.send_pass(export, Pass::Follow, feeders).await?;
             if is_idle && !std::mem::replace(&mut has_caught_up, true) {
                 feeders.iter().for_each(|feeder| feeder.line.finish_and_clear());
                 let addresses: Vec<_> = primaries.iter().map(Primary::address).collect();
@@ -296,17 +346,9 @@ impl Source for Follower<'_> {
             tokio::time::sleep(if is_idle { IDLE_PAUSE } else { Duration::ZERO }).await;
             feeders.iter().try_for_each(|feeder| feeder.check_alive())?;
         }
-        if self.last.is_none() {
-            self.last = Some(self.finish().await.map_err(fatal)?);
-        }
-        self.send_pass(&mut export, Pass::Follow, feeders).await?;
-        let (file, _) = self.last.as_ref().expect("it was just set");
-        send_pages(feeders, file.checks().take_while(|_| !self.import.skips_comparison())).await?;
-        Ok(file.counts.clone())
+        Ok(())
     }
-}
 
-impl Follower<'_> {
     async fn send_pass(
         &mut self,
         export: &mut LocalExport,
@@ -338,7 +380,8 @@ impl Follower<'_> {
             is_idle &= changes.offset >= primary.received().min(*end);
             self.execute(number).map_err(|why| primary.failure(&why))?;
         }
-        self.import.check_memory(self.mirror.dataset.memory_bytes())?;
+        self.import
+            .check_memory(self.mirror.dataset.memory_bytes(), self.import.args.no_compare)?;
         Ok(is_idle)
     }
 
@@ -407,19 +450,24 @@ impl Follower<'_> {
 
     /// Brings the mirror to the end of the import, and checks that the destination can take its
     /// data.
-    async fn finish(&mut self) -> Result<(ValueFile, Report), Failure> {
-        let Import { port, cluster, source, .. } = self.import;
+    async fn finish(&mut self) -> Result<(ValueFile, Report), Unfinished> {
         let (file, report) = if self.import.skips_comparison() {
             self.finish_now().await?
         } else {
             self.finish_at_dump().await?
         };
-        cluster.plans(source, &file)?;
-        port.check_empty(&file).await?;
+
+        self.import.plans(&file).map_err(Unfinished::Refused)?;
+        let replaces = self.import.promotion().is_some_and(|promotion| promotion.replaces);
+        let port = if replaces { &self.import.port.replacing() } else { self.import.port };
+        port.check_empty(&file).await.map_err(Unfinished::Refused)?;
         Ok((file, report))
     }
 
-    async fn finish_now(&mut self) -> Result<(ValueFile, Report), Failure> {
+    async fn finish_now(&mut self) -> Result<(ValueFile, Report), Unfinished> {
+        let data_bytes = self.mirror.dataset.memory_bytes();
+        self.import.check_memory(data_bytes, true).map_err(Unfinished::Refused)?;
+
         let primaries = self.import.primaries;
         let mut ends = Vec::new();
         for (primary, offset) in
@@ -433,30 +481,36 @@ impl Follower<'_> {
             }
             ends.push(offset.unwrap_or(primary.received()));
         }
-        self.apply_until(ends.into_iter()).await?;
-        check_complete(primaries).await?;
-        let mut file = ValueFile::new().map_err(failed)?;
+        self.apply_until(ends.into_iter()).await.map_err(Unfinished::Failed)?;
+        check_complete(primaries).await.map_err(Unfinished::Refused)?;
+
+        let refused = |error| Unfinished::Refused(failed(error));
+        let mut file = ValueFile::new().map_err(refused)?;
         let is_wanted = |database: u16, _: &[u8]| {
             self.is_imported(database.into()) || database == DATABASES_MAX
         };
-        file.add(self.mirror.dataset.clone(), NO_CUTOFF, &is_wanted).map_err(failed)?;
+        file.add(self.mirror.dataset.clone(), NO_CUTOFF, &is_wanted).map_err(refused)?;
         let report = Report { compared_with: None, ..Report::of(&file, "") };
         Ok((file, report))
     }
 
-    async fn finish_at_dump(&mut self) -> Result<(ValueFile, Report), Failure> {
+    async fn finish_at_dump(&mut self) -> Result<(ValueFile, Report), Unfinished> {
         let fetch = async |primary: &Primary<'_>| match primary.fetch(drop).await {
             Ok((_, file)) => Ok(file),
             Err(error) => {
                 Err(primary.failure(&format!("it sends no dump for the comparison: {error}")))
             }
         };
-        let files = try_join_all(self.import.primaries.iter().map(fetch)).await?;
-        self.apply_until(files.iter().map(|file| file.at.offset)).await?;
-        let dump = self.import.read(files).await?;
+        let files = try_join_all(self.import.primaries.iter().map(fetch)).await;
+        let files = files.map_err(Unfinished::Refused)?;
+        let ends = files.iter().map(|file| file.at.offset);
+        self.apply_until(ends).await.map_err(Unfinished::Failed)?;
+        let dump = self.import.read(files).await.map_err(Unfinished::Refused)?;
+
         // A replica does not get all of a value: the counters of a consumer group, or the bytes of
         // a HyperLogLog.
-        let copied_again = self.mirror.update(&dump.file).map_err(failed)?;
+        let copied_again =
+            self.mirror.update(&dump.file).map_err(|error| Unfinished::Failed(failed(error)))?;
         let report = Report { copied_again, ..dump.report("a second dump of the source") };
         Ok((dump.file, report))
     }

@@ -4,63 +4,81 @@
 //! order there. These commands of the follower's port take the name of the standby:
 //!
 //! ```text
-//! STANDBY    returns an `Order`
-//! PROMOTE    orders the promotion. Returns 0 if no such standby is connected
-//! PROMOTED   says that the destination serves the data
+//! STANDBY NAME             returns the options of the promotion, or nil without an order
+//! PROMOTE NAME [OPTION …]  orders the promotion. Returns 0 if no such standby is connected
+//! REFUSED NAME REASON      says that the standby has changed nothing, and keeps following
+//! PROMOTED NAME            says that the destination serves the data
 //! ```
 //!
-//! **Invariant:** no signal promotes a standby, because a reboot sends one, too.
+//! **Invariants:** no signal promotes a standby, because a reboot sends one, too. And no refused
+//! promotion ends it, because it may be the last copy.
 
 use super::primary::Servers;
 use crate::load::redis_port::info_field;
 use quorate_redis_client::RedisLink;
 use quorate_resp::Reply;
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
 pub(crate) const STANDBY: &str = "standby";
 pub(crate) const PROMOTE: &str = "promote";
+pub(crate) const REFUSED: &str = "refused";
 pub(crate) const PROMOTED: &str = "promoted";
 /// Only the `INFO` of a follower has this field. It names the keyspace.
 pub(crate) const FOLLOWER_FIELD: &str = "followed_keyspace";
 
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
+const REASON_CHARS_MAX: usize = 1_000;
+const REPLACE: &[u8] = b"replace";
+const NO_COMPARE: &[u8] = b"no-compare";
 
-/// What a standby must do.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Order {
-    Follow,
-    Promote,
-    /// The backup ends in the middle of a job or at a gap. The standby has the last whole cut, but
-    /// the follower has no dump to compare it with.
-    PromoteWithoutDump,
+/// The order to promote a standby.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Promotion {
+    /// Keys that clients have written to the standby are no obstacle.
+    pub replaces: bool,
+    /// The standby requests no dump. The follower has none in the middle of a job, or at a gap.
+    pub skips_comparison: bool,
 }
 
-impl Order {
-    pub fn name(self) -> &'static str {
-        match self {
-            Order::Follow => "follow",
-            Order::Promote => "promote",
-            Order::PromoteWithoutDump => "promote-without-dump",
-        }
+impl Promotion {
+    pub fn options(self) -> impl Iterator<Item = &'static [u8]> {
+        let all = [(self.replaces, REPLACE), (self.skips_comparison, NO_COMPARE)];
+        all.into_iter().filter(|(is_set, _)| *is_set).map(|(_, option)| option)
+    }
+
+    /// `has` says whether an option was given.
+    pub fn with(has: impl Fn(&[u8]) -> bool) -> Promotion {
+        Promotion { replaces: has(REPLACE), skips_comparison: has(NO_COMPARE) }
     }
 }
 
 /// How far a standby is, in the follower's `INFO`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum StandbyState {
-    Following,
-    Promoting,
+    /// It has refused its last promotion for this reason, unless that is empty.
+    Following {
+        refusal: String,
+    },
+    Promoting(Promotion),
     Promoted,
 }
 
 impl StandbyState {
-    pub fn name(self) -> &'static str {
+    pub const FOLLOWING: &str = "following";
+    pub const PROMOTING: &str = "promoting";
+    pub const PROMOTED: &str = "promoted";
+}
+
+/// Its name, a comma, and the refusal.
+impl std::fmt::Display for StandbyState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            StandbyState::Following => "following",
-            StandbyState::Promoting => "promoting",
-            StandbyState::Promoted => "promoted",
+            StandbyState::Following { refusal } => write!(f, "{},{refusal}", Self::FOLLOWING),
+            StandbyState::Promoting(_) => write!(f, "{},", Self::PROMOTING),
+            StandbyState::Promoted => write!(f, "{},", Self::PROMOTED),
         }
     }
 }
@@ -71,7 +89,8 @@ pub(super) struct Standby<'a> {
     name: &'a str,
     /// The follower forgets a standby when this closes.
     link: Mutex<Option<RedisLink>>,
-    order: Cell<Order>,
+    /// The order that is being carried out.
+    promotion: Cell<Option<Promotion>>,
 }
 
 impl<'a> Standby<'a> {
@@ -86,41 +105,53 @@ impl<'a> Standby<'a> {
         let mut link = servers.connect(&servers.source.addresses[0]).await?;
         let info = link.send_request(&[b"INFO", b"replication"]).await?;
 
-        let order = Cell::new(Order::Follow);
-        let standby = Standby { servers, name, link: Mutex::new(Some(link)), order };
+        let link = Mutex::new(Some(link));
+        let standby = Standby { servers, name, link, promotion: Cell::default() };
         Ok(info_field(&info, FOLLOWER_FIELD).map(|_| standby))
     }
 
-    pub fn order(&self) -> Order {
-        self.order.get()
+    pub fn promotion(&self) -> Option<Promotion> {
+        self.promotion.get()
     }
 
-    /// Returns when the promotion is ordered.
-    pub async fn wait_for_order(&self) {
+    /// Asks for orders until it is dropped. It also asks during a promotion, because the follower
+    /// closes idle connections.
+    pub async fn ask_for_orders(&self) -> Infallible {
         loop {
-            let reply = self.send(STANDBY).await;
-            let is_ordered = |order: &Order| reply == Some(Reply::text(order.name()));
-            if let Some(order) =
-                [Order::Promote, Order::PromoteWithoutDump].into_iter().find(is_ordered)
+            if let Some(Reply::Array(options)) = self.send(STANDBY, None).await
+                && self.promotion.get().is_none()
             {
-                return self.order.set(order);
+                eprintln!("promoting the standby: applying the last changes");
+                let has = |option: &[u8]| options.contains(&Reply::Bulk(option.to_vec().into()));
+                self.promotion.set(Some(Promotion::with(has)));
             }
             tokio::time::sleep(ASK_INTERVAL).await;
         }
     }
 
+    /// Ends the promotion without a change.
+    pub async fn refuse(&self, reason: &str) {
+        eprintln!("the standby was not promoted, and keeps following: {reason}");
+        let reason = String::from_iter(reason.chars().take(REASON_CHARS_MAX));
+        // The follower must drop its order first, or that would be taken for a new one.
+        self.send(REFUSED, Some(&reason)).await;
+        self.promotion.set(None);
+    }
+
     pub async fn report_promoted(&self) {
-        self.send(PROMOTED).await;
+        self.send(PROMOTED, None).await;
     }
 
     /// `None` if the follower cannot be reached. The connection for its changes reports that.
-    async fn send(&self, command: &str) -> Option<Reply> {
+    async fn send(&self, command: &str, argument: Option<&str>) -> Option<Reply> {
         let mut kept = self.link.lock().await;
         let mut link = match kept.take() {
             Some(link) => link,
             None => self.servers.connect(&self.servers.source.addresses[0]).await.ok()?,
         };
-        let reply = link.send_request(&[command.as_bytes(), self.name.as_bytes()]).await.ok()?;
+
+        let words = [command, self.name].into_iter().chain(argument);
+        let reply = link.send_request(&Vec::from_iter(words.map(str::as_bytes))).await.ok()?;
         *kept = Some(link);
         Some(reply)
     }

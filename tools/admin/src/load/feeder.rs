@@ -54,6 +54,7 @@ impl Plan {
             sealed: None,
             is_approved: true,
             overwrites_nothing: false,
+            is_standby: false,
         };
         let code_databases = if keyspace.level.has_leader() { 2 } else { 0 };
         let databases =

@@ -78,6 +78,16 @@ impl RedisPort<'_> {
         }
     }
 
+    /// The same port with `--replace`, which is confirmed.
+    pub fn replacing(&self) -> RedisPort<'_> {
+        RedisPort {
+            addresses: self.addresses.clone(),
+            connection: self.connection,
+            replaces: true,
+            confirmation: Cell::new(Confirmation { yes: true }),
+        }
+    }
+
     /// Connects to the first node that responds.
     pub async fn connect(&self) -> Result<RedisLink, Failure> {
         connect_to_any(&self.addresses, self.connection).await

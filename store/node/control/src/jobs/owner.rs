@@ -51,7 +51,8 @@ pub fn check_owner_load(
             && selection.databases.is_empty() == (keyspace.data == Data::Keys)
             && selection.databases.iter().all(|database| *database < DATABASES_MAX)
     });
-    let is_plain = load.source == plain(&load.source) && !load.overwrites_nothing;
+    let is_plain =
+        load.source == plain(&load.source) && !load.overwrites_nothing && !load.is_standby;
     if !is_undo || !is_plain || load.is_approved {
         return Err("an owner can only restore in place, with `quorate backup restore`".to_owned());
     }

@@ -14,6 +14,7 @@ use crate::job::interrupted;
 use crate::load::now;
 use backlog::Backlog;
 use port::Port;
+pub(super) use primary::LAG_USUAL_MAX_MS;
 use primary::{Dump, Primary, Request};
 use quorate_archive::{FollowError, Follower, Progress, Source};
 use quorate_backup::{DumpWriter, check_temporary_space, random_hash_seed};
@@ -295,10 +296,13 @@ impl Following<'_> {
                 &format!("; replica {}: {}", replica.address, lag.map_or("loading".into(), time));
             replicas.push(json!({ "address": replica.address, "lag_ms": lag }));
         }
+        let problem = state.problem(now().0).map(str::to_owned);
         drop(state);
 
-        self.context
-            .print(&text, &json!({ "event": "lag", "lag_ms": own_ms, "replicas": replicas }))
+        text.extend(problem.iter().map(|problem| format!("; waiting: {problem}")));
+        let json =
+            json!({ "event": "lag", "lag_ms": own_ms, "replicas": replicas, "problem": problem });
+        self.context.print(&text, &json)
     }
 
     /// Writes the dumps that replicas request during `pause`. Returns false at a signal to stop.

@@ -4,7 +4,7 @@
 //! Source: "Replication" in the documentation of Valkey.
 
 use super::primary::{CONNECTIONS_MAX, ConnectionId, Dump, Primary, Replica, Request};
-use crate::import::standby::{PROMOTE, PROMOTED, STANDBY};
+use crate::import::standby::{PROMOTE, PROMOTED, Promotion, REFUSED, STANDBY};
 use crate::load::now;
 use bytes::Bytes;
 use quorate_redis_data::key_digest;
@@ -211,7 +211,7 @@ impl Connection<'_> {
                 ("auth", _) => Reply::OK,
                 ("ping", _) => Reply::Status("PONG".into()),
                 ("info", _) => Reply::Bulk(self.primary.info(now().0).into()),
-                (command, [name]) => self.manage_standby(command, name),
+                (command, [name, rest @ ..]) => self.manage_standby(command, name, rest),
                 _ => Reply::error(UNKNOWN_COMMAND),
             };
             self.output.reply(reply).await?;
@@ -232,12 +232,25 @@ impl Connection<'_> {
         Reply::OK
     }
 
-    fn manage_standby(&self, command: &str, name: &[u8]) -> Reply {
+    fn manage_standby(&self, command: &str, name: &[u8], rest: &[Bytes]) -> Reply {
         let mut state = self.primary.state();
-        match (command, standby_name(name)) {
-            (STANDBY, Some(name)) => Reply::text(state.order_for(name, self.id).name()),
-            (PROMOTE, Some(name)) => Reply::flag(state.order_promotion(name)),
-            (PROMOTED, Some(name)) => {
+        match (command, standby_name(name), rest) {
+            (STANDBY, Some(name), []) => {
+                state.order_for(name, self.id).map_or(Reply::Null, |order| {
+                    Reply::Array(
+                        order.options().map(|it| Reply::Bulk(Bytes::from_static(it))).collect(),
+                    )
+                })
+            }
+            (PROMOTE, Some(name), options) => {
+                let promotion = Promotion::with(|option| options.iter().any(|it| it == option));
+                Reply::flag(state.order_promotion(name, promotion))
+            }
+            (REFUSED, Some(name), [reason]) => {
+                state.on_refused(name, self.id, &String::from_utf8_lossy(reason));
+                Reply::OK
+            }
+            (PROMOTED, Some(name), []) => {
                 state.on_promoted(name, self.id);
                 Reply::OK
             }

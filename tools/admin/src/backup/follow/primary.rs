@@ -1,7 +1,7 @@
 //! What the thread that follows the backup shares with the connections of its port.
 
 use super::backlog::Backlog;
-use crate::import::standby::{FOLLOWER_FIELD, Order, StandbyState};
+use crate::import::standby::{FOLLOWER_FIELD, Promotion, StandbyState};
 use bytes::Bytes;
 use quorate_redis_data::rdb::Flavor;
 use quorate_types::{GroupId, Lock};
@@ -16,6 +16,11 @@ pub(super) type ConnectionId = u64;
 
 /// The port has at most this many connections, and remembers as many standbys.
 pub(super) const CONNECTIONS_MAX: usize = 64;
+
+/// With a smaller lag, the cluster is writing its backup.
+pub(crate) const LAG_USUAL_MAX_MS: i64 = 15_000;
+const STALLED: &str = "no later moment has arrived: a shard has no leader, the cluster is down, or \
+                       its backup was disabled or moved. See `quorate backup status`";
 
 /// What the port asks of the thread that has the copy.
 pub(super) enum Request {
@@ -46,7 +51,7 @@ pub(super) struct Replication {
     pub id: Option<GroupId>,
     /// Whether a dump can be taken now.
     pub is_whole: bool,
-    /// Why the copy does not advance.
+    /// Why the last step has failed or paused.
     pub problem: Option<String>,
     pub replicas: BTreeMap<ConnectionId, Replica>,
     /// By name, with the connection that has last asked for its order.
@@ -118,41 +123,60 @@ impl Primary {
         field("keyspace_id", &state.id.map_or(-1, |id| i64::from(id.0)));
         field("moment_ms", &backlog.at_ms().unwrap_or(-1));
         field("lag_ms", &lag_ms(backlog.at_ms()));
-        field("problem", &state.problem.as_deref().unwrap_or("").replace(['\r', '\n'], " "));
+        field("problem", &one_line(state.problem(now_ms).unwrap_or("")));
 
         for (number, Replica { address, acknowledged, .. }) in replicas.values().enumerate() {
             let lag_ms = lag_ms(acknowledged.and_then(|offset| backlog.moment_at(offset)));
             field(&format!("replica{number}"), &format!("address={address},lag_ms={lag_ms}"));
         }
         for (number, (name, (_, standby))) in state.standbys.iter().enumerate() {
-            field(&format!("standby{number}"), &format!("{name},{}", standby.name()));
+            field(&format!("standby{number}"), &format!("{name},{standby}"));
         }
         info
     }
 }
 
+fn one_line(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
 impl Replication {
+    /// Why the copy does not advance. A backup that has stopped gives no error.
+    pub fn problem(&self, now_ms: i64) -> Option<&str> {
+        let is_stalled =
+            self.backlog.at_ms().is_some_and(|at_ms| now_ms - at_ms > LAG_USUAL_MAX_MS);
+        self.problem.as_deref().or(is_stalled.then_some(STALLED))
+    }
+
     /// What a standby must do. An order holds only for the connection that had the name then, so no
     /// later run of the import gets it.
-    pub fn order_for(&mut self, name: &str, connection: ConnectionId) -> Order {
+    pub fn order_for(&mut self, name: &str, connection: ConnectionId) -> Option<Promotion> {
         self.standbys.retain(|other, (by, _)| (other == name) == (*by == connection));
         if self.standbys.len() >= CONNECTIONS_MAX {
             self.standbys.retain(|_, (_, state)| *state != StandbyState::Promoted);
         }
 
-        let following = (connection, StandbyState::Following);
-        match self.standbys.entry(name.to_owned()).or_insert(following) {
-            (_, StandbyState::Following) => Order::Follow,
-            _ if self.is_whole => Order::Promote,
-            _ => Order::PromoteWithoutDump,
-        }
+        let following = (connection, StandbyState::Following { refusal: String::new() });
+        let (_, state) = self.standbys.entry(name.to_owned()).or_insert(following);
+        let StandbyState::Promoting(promotion) = *state else { return None };
+        let skips_comparison = promotion.skips_comparison || !self.is_whole;
+        Some(Promotion { skips_comparison, ..promotion })
     }
 
     /// Returns whether there is such a standby.
-    pub fn order_promotion(&mut self, name: &str) -> bool {
+    pub fn order_promotion(&mut self, name: &str, promotion: Promotion) -> bool {
         let Some((_, state)) = self.standbys.get_mut(name) else { return false };
-        *state = StandbyState::Promoting.max(*state);
+        if matches!(state, StandbyState::Following { .. }) {
+            *state = StandbyState::Promoting(promotion);
+        }
         true
+    }
+
+    pub fn on_refused(&mut self, name: &str, connection: ConnectionId, reason: &str) {
+        if let Some((by, state)) = self.standbys.get_mut(name) {
+            *by = connection;
+            *state = StandbyState::Following { refusal: one_line(reason) };
+        }
     }
 
     pub fn on_promoted(&mut self, name: &str, connection: ConnectionId) {
@@ -171,21 +195,46 @@ impl Replication {
 
 #[cfg(test)]
 mod tests {
-    use super::{Backlog, Order, Primary, mpsc};
+    use super::{Backlog, GroupId, Primary, Promotion, mpsc};
+
+    fn primary() -> Primary {
+        let primary = Primary::new("redis".to_owned(), Backlog::new(0), mpsc::channel().0);
+        primary.state().is_whole = true;
+        primary
+    }
 
     #[test]
     fn an_order_reaches_only_the_import_that_was_running() {
-        let primary = Primary::new("redis".to_owned(), Backlog::new(0), mpsc::channel().0);
+        let primary = primary();
         let mut state = primary.state();
-        state.is_whole = true;
-        assert!(!state.order_promotion("west"));
+        let promotion = Promotion::default();
+        assert!(!state.order_promotion("west", promotion));
 
-        assert_eq!([state.order_for("west", 1), state.order_for("east", 2)], [Order::Follow; 2]);
-        assert!(state.order_promotion("west"));
-        assert_eq!(state.order_for("west", 1), Order::Promote);
-        assert_eq!(state.order_for("east", 2), Order::Follow);
+        assert_eq!([state.order_for("west", 1), state.order_for("east", 2)], [None; 2]);
+        assert!(state.order_promotion("west", promotion));
+        assert_eq!(state.order_for("west", 1), Some(promotion));
+        assert_eq!(state.order_for("east", 2), None);
 
         // Its machine has rebooted, and the old connection is not closed yet.
-        assert_eq!(state.order_for("west", 3), Order::Follow);
+        assert_eq!(state.order_for("west", 3), None);
+    }
+
+    #[test]
+    fn a_refusal_ends_the_order() {
+        let primary = primary();
+        primary.state().order_for("west", 1);
+        primary.state().order_promotion("west", Promotion::default());
+        primary.state().on_refused("west", 1, "it has\nkeys");
+
+        assert_eq!(primary.state().order_for("west", 1), None);
+        assert!(primary.info(0).contains("standby0:west,following,it has keys\r\n"));
+    }
+
+    #[test]
+    fn a_backup_that_has_stopped_is_a_problem() {
+        let primary = primary();
+        primary.restart("history".to_owned(), GroupId(256), 100_000);
+        assert!(primary.info(105_000).contains("problem:\r\n"));
+        assert!(primary.info(120_000).contains("problem:no later moment"));
     }
 }

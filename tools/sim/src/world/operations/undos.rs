@@ -132,6 +132,7 @@ pub(crate) fn task(change: usize, keyspace: &Keyspace, is_missing: bool) -> Task
         sealed: None,
         is_approved: true,
         overwrites_nothing: false,
+        is_standby: false,
     }))
 }
 
