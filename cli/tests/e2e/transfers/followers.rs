@@ -6,6 +6,8 @@ use crate::harness::redis::Redis;
 use crate::teams::{check, root};
 use crate::transfers::redis_files::fill;
 use quorate_redis_oracle::Server;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 
 /// One node with a backup in `dir`.
@@ -48,6 +50,13 @@ fn a_cluster_is_left_only_for_an_equal_replica() {
 
     let (follower, address) =
         follow(dir.path(), &format!("shop --from {}/bucket", dir.path().display()));
+
+    // Idle connections lock nobody out, and a web page can send no command.
+    let _idle = Vec::from_iter((0..100).map(|_| TcpStream::connect(&address).unwrap()));
+    let mut browser = TcpStream::connect(&address).unwrap();
+    browser.write_all(b"POST / HTTP/1.1\r\n\r\nPING\r\n").unwrap();
+    assert!(browser.read_exact(&mut [0]).is_err());
+
     let mut replicas = [&valkey, &redis].map(|server| replica_of(server, &address));
     replicas.iter_mut().for_each(|replica| wait_for(replica, "HGET session a", "1"));
 

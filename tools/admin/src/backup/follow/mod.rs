@@ -97,7 +97,7 @@ impl Args {
         let archive =
             Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
         let mut following = self.begin(context, archive, listener.local_addr()?)?;
-        serve(listener, Port { primary: following.primary.clone(), password, tls })?;
+        serve(listener, Port::new(following.primary.clone(), password, tls))?;
         following.run()
     }
 

@@ -11,10 +11,12 @@ use quorate_redis_data::key_digest;
 use quorate_redis_data::rdb::Flavor;
 use quorate_resp::{Protocol, Reply, RequestLimits, RequestParser, parse_integer, put_request};
 use quorate_tls::{Acceptor, Incomplete, Listener};
+use quorate_types::Lock;
+use std::fmt::Display;
 use std::io::{self, Read, Seek};
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, oneshot};
@@ -30,6 +32,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before the reply to a wrong password.
 const GUESS_PAUSE: Duration = Duration::from_secs(1);
+const REFUSAL_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const DUMP_CHUNK_BYTES: u64 = 256 << 10;
 const NAME_LEN_MAX_BYTES: usize = 255;
 
@@ -41,34 +44,54 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 pub(super) struct Port {
     pub primary: Arc<Primary>,
-    pub password: Option<String>,
-    pub tls: Option<Acceptor>,
+    password: Option<String>,
+    tls: Option<Acceptor>,
+    /// Each kind of connection displaces only others of its kind: strangers, clients, and replicas.
+    logins: Incomplete,
+    clients: Incomplete,
+    replicas: Semaphore,
+    refusal_reported_at: Mutex<Option<Instant>>,
 }
 
 impl Port {
+    pub fn new(primary: Arc<Primary>, password: Option<String>, tls: Option<Acceptor>) -> Port {
+        Port {
+            primary,
+            password,
+            tls,
+            logins: Incomplete::new(CONNECTIONS_MAX),
+            clients: Incomplete::new(CONNECTIONS_MAX),
+            replicas: Semaphore::new(CONNECTIONS_MAX),
+            refusal_reported_at: Mutex::default(),
+        }
+    }
+
     /// Serves connections, and never returns.
     pub async fn run(self, mut listener: Listener) {
         let port = Arc::new(self);
         tokio::spawn(ping(port.primary.clone()));
 
-        // Strangers displace only each other.
-        let logins = Arc::new(Incomplete::new(CONNECTIONS_MAX));
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         for id in 0..=ConnectionId::MAX {
             let (socket, address) = listener.next().await;
             let port = port.clone();
-            let logins = logins.clone();
-            let places = places.clone();
             tokio::spawn(async move {
-                let login = logins.run(timeout(LOGIN_TIMEOUT, port.log_in(socket, address, id)));
-                let Some(Ok(Ok(connection))) = login.await else { return };
-                let Ok(_place) = places.try_acquire() else { return };
+                let login = timeout(LOGIN_TIMEOUT, port.log_in(socket, address, id));
+                let Some(Ok(Ok(connection))) = port.logins.run(login).await else { return };
 
                 let Err(reason) = connection.serve().await;
                 if let Some(Replica { address, .. }) = port.primary.state().on_closed(id) {
                     eprintln!("replica {address} is disconnected: {reason}");
                 }
             });
+        }
+    }
+
+    /// Strangers can cause any number of these, so most are not printed.
+    fn report_refusal(&self, address: SocketAddr, reason: &dyn Display) {
+        let mut reported_at = self.refusal_reported_at.hold();
+        if reported_at.is_none_or(|at| at.elapsed() >= REFUSAL_REPORT_INTERVAL) {
+            *reported_at = Some(Instant::now());
+            eprintln!("refused a connection from {address}: {reason}");
         }
     }
 
@@ -81,7 +104,9 @@ impl Port {
         socket.set_nodelay(true)?;
         let stream: Box<dyn Stream> = match &self.tls {
             Some(tls) => {
-                Box::new(tls.accept(socket, LOGIN_TIMEOUT).await.map_err(io::Error::other)?.stream)
+                let accepted = tls.accept(socket, LOGIN_TIMEOUT).await;
+                let accepted = accepted.inspect_err(|error| self.report_refusal(address, error));
+                Box::new(accepted.map_err(io::Error::other)?.stream)
             }
             None => Box::new(socket),
         };
@@ -90,7 +115,7 @@ impl Port {
         // No command of this port has long arguments.
         let parser = RequestParser::new(RequestLimits::unauthenticated());
         let mut connection = Connection {
-            primary: &self.primary,
+            port: self,
             id,
             address,
             flavor: Flavor::Redis,
@@ -115,7 +140,7 @@ async fn ping(primary: Arc<Primary>) {
 }
 
 struct Connection<'a> {
-    primary: &'a Primary,
+    port: &'a Port,
     id: ConnectionId,
     /// A replica replaces the port by the one that it listens on.
     address: SocketAddr,
@@ -142,9 +167,11 @@ impl Requests {
             if let Some(request) = self.parser.next_request().map_err(io::Error::other)? {
                 return Ok(request);
             }
-            match timeout(silence_max, self.input.read(&mut chunk)).await?? {
-                0 => return Err(io::Error::other("it has closed the connection")),
-                len => self.parser.feed(&chunk[..len]),
+            match timeout(silence_max, self.input.read(&mut chunk)).await? {
+                Ok(len @ 1..) => self.parser.feed(&chunk[..len]),
+                Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(error),
+                // Redis ends TLS without a notice.
+                _ => return Err(io::Error::other("it has closed the connection")),
             }
         }
     }
@@ -196,26 +223,40 @@ impl Connection<'_> {
             if key_digest(given, 0) == key_digest(password.as_bytes(), 0) {
                 return self.output.reply(Reply::OK).await;
             }
+            self.port.report_refusal(self.address, &"the password is wrong");
             sleep(GUESS_PAUSE).await;
             self.output.reply(Reply::error("WRONGPASS invalid password")).await?;
         }
     }
 
     async fn serve(mut self) -> io::Result<Never> {
+        let port = self.port;
         loop {
-            let request = self.requests.next(IDLE_TIMEOUT).await?;
-            let reply = match (&*lowercase(&request[0]), &request[1..]) {
-                ("psync", [history, next]) => return self.replicate(history, next).await,
-                ("replconf", options) => self.configure(options),
-                // A replica that has a password for another primary may keep it.
-                ("auth", _) => Reply::OK,
-                ("ping", _) => Reply::Status("PONG".into()),
-                ("info", _) => Reply::Bulk(self.primary.info(now().0).into()),
-                (command, [name, rest @ ..]) => self.manage_standby(command, name, rest),
-                _ => Reply::error(UNKNOWN_COMMAND),
-            };
-            self.output.reply(reply).await?;
+            let served = port.clients.run(self.serve_request()).await;
+            let displaced = || io::Error::other("newer connections have replaced it");
+            if let Some([history, next]) = served.ok_or_else(displaced)?? {
+                let _place = port.replicas.try_acquire().map_err(io::Error::other)?;
+                return self.replicate(&history, &next).await;
+            }
         }
+    }
+
+    /// Responds to one request, or returns the arguments of `PSYNC`.
+    async fn serve_request(&mut self) -> io::Result<Option<[Bytes; 2]>> {
+        let request = self.requests.next(IDLE_TIMEOUT).await?;
+        let reply = match (&*lowercase(&request[0]), &request[1..]) {
+            ("psync", [history, next]) => return Ok(Some([history.clone(), next.clone()])),
+            // A web page can send a request to this machine, and its body would count as commands.
+            ("post" | "host:", _) => return Err(io::Error::other("it speaks HTTP")),
+            ("replconf", options) => self.configure(options),
+            // A replica that has a password for another primary may keep it.
+            ("auth", _) => Reply::OK,
+            ("ping", _) => Reply::Status("PONG".into()),
+            ("info", _) => Reply::Bulk(self.port.primary.info(now().0).into()),
+            (command, [name, rest @ ..]) => self.manage_standby(command, name, rest),
+            _ => Reply::error(UNKNOWN_COMMAND),
+        };
+        self.output.reply(reply).await.map(|()| None)
     }
 
     fn configure(&mut self, options: &[Bytes]) -> Reply {
@@ -233,7 +274,7 @@ impl Connection<'_> {
     }
 
     fn manage_standby(&self, command: &str, name: &[u8], rest: &[Bytes]) -> Reply {
-        let mut state = self.primary.state();
+        let mut state = self.port.primary.state();
         match (command, standby_name(name), rest) {
             (STANDBY, Some(name), []) => {
                 state.order_for(name, self.id).map_or(Reply::Null, |order| {
@@ -275,7 +316,7 @@ impl Connection<'_> {
             (dump.history, dump.offset)
         };
 
-        let Connection { primary, id, mut requests, mut output, .. } = self;
+        let Connection { port: Port { primary, .. }, id, mut requests, mut output, .. } = self;
         tokio::select! {
             ended = send_changes(primary, id, &mut output, &history, offset) => ended,
             ended = receive_offsets(primary, id, &mut requests) => ended,
@@ -284,7 +325,7 @@ impl Connection<'_> {
 
     /// Makes the backlog keep what this replica needs. Returns `wanted` if it can continue there.
     fn register(&self, history: &str, wanted: Option<u64>) -> Option<u64> {
-        let mut state = self.primary.state();
+        let mut state = self.port.primary.state();
         let continued = wanted.filter(|offset| state.backlog.after(history, *offset).is_some());
 
         let sent = continued.unwrap_or(state.backlog.end());
@@ -296,7 +337,7 @@ impl Connection<'_> {
     async fn wait_for_dump(&mut self) -> io::Result<Dump> {
         let (sender, mut dump) = oneshot::channel();
         // If the follower is stopping, this drops the sender.
-        let _ = self.primary.requests.send(Request::Dump(self.flavor, sender));
+        let _ = self.port.primary.requests.send(Request::Dump(self.flavor, sender));
         loop {
             match timeout(KEEPALIVE_INTERVAL, &mut dump).await {
                 Ok(dump) => return dump.map_err(|_| io::Error::other("no dump was written")),

@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 /// Identifies a connection.
 pub(super) type ConnectionId = u64;
 
-/// The port has at most this many connections, and remembers as many standbys.
+/// The port has at most this many connections of each kind, and remembers as many standbys.
 pub(super) const CONNECTIONS_MAX: usize = 64;
 
 /// With a smaller lag, the cluster is writing its backup.
