@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn arguments(cluster: &Cluster, user: &str, line: &str) -> Vec<String> {
+pub fn arguments(cluster: &Cluster, user: &str, line: &str) -> Vec<String> {
     let line = format!("{line} --user {user}:pw --timeout 30s --endpoints {}", cluster.endpoints());
     line.split(' ').map(str::to_owned).collect()
 }

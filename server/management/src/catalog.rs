@@ -78,6 +78,8 @@ pub struct KeyspaceInfo {
     pub behind: Vec<String>,
     /// The members without which its last change is not complete.
     pub awaited: Vec<String>,
+    /// The version of the catalog with its last change that needs all members, such as `read_only`.
+    pub awaited_version: u64,
 }
 
 /// [`KeyspaceState`] without its times.
@@ -108,6 +110,7 @@ impl KeyspaceList {
                 KeyspaceState::Deleted { until_s } => (KeyspacePhase::Deleted, Some(until_s)),
                 KeyspaceState::Purged => (KeyspacePhase::Purged, None),
             };
+            let entry = list.catalog.keyspaces.get(&keyspace.id);
             KeyspaceInfo {
                 name: keyspace.name.clone(),
                 level: keyspace.level,
@@ -126,6 +129,7 @@ impl KeyspaceList {
                 voters: voters(list, keyspace),
                 behind: behind.clone(),
                 awaited: awaited_members(list, keyspace.id),
+                awaited_version: entry.map_or(0, |entry| entry.awaited_version),
             }
         };
 

@@ -3,7 +3,7 @@
 use crate::harness::cluster::{Cluster, launcher, steady};
 use crate::harness::process::{Process, free_address, run, start, wait_until};
 use crate::harness::redis::Redis;
-use crate::teams::{check, root};
+use crate::teams::{arguments, check, root};
 use crate::transfers::redis_files::fill;
 use quorate_redis_oracle::Server;
 use std::io::{Read, Write};
@@ -78,6 +78,16 @@ fn a_cluster_is_left_only_for_an_equal_replica() {
         let line = format!("backup leave shop --replica redis://{} --yes", server.address());
         check(&cluster, "root", &line, succeeds, expect)
     };
+
+    // Writes are not stopped in another cluster, nor for a replica that sends no dump.
+    let other_dir = tempfile::tempdir().unwrap();
+    let line = format!("backup leave shop --replica redis://{} --yes", valkey.address());
+    check(&backed_up(other_dir.path()), "root", &line, false, "follows another cluster");
+    replicas[0].check("ACL SETUSER default -psync", "OK");
+    leave(&valkey, false, "nothing was changed");
+    replicas[0].check("ACL SETUSER default +psync", "OK");
+    client.check("SET text 1", "OK");
+
     leave(&valkey, true, "REPLICAOF NO ONE");
     client.check("SET text 2", "READONLY");
     leave(&redis, true, "0 different");
@@ -98,6 +108,33 @@ fn a_cluster_is_left_only_for_an_equal_replica() {
     wait_for(replica, "LLEN list", "Integer(2)");
     assert!(follower.terminate().success());
     leave(&valkey, false, "cannot be asked");
+}
+
+#[test]
+#[ignore = "slow"]
+fn leaving_fails_if_writes_were_allowed_meanwhile() {
+    let Some(valkey) = Server::valkey() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = backed_up(dir.path());
+    Redis::open(&cluster, 0, "KEYSPACE shop").check("SET text 1", "OK");
+    let (follower, address) =
+        follow(dir.path(), &format!("shop --from {}/bucket", dir.path().display()));
+    let mut replica = replica_of(&valkey, &address);
+    wait_for(&mut replica, "GET text", "1");
+
+    // This leaves time to pause the command.
+    replica.check("CONFIG SET repl-diskless-sync-delay 3", "OK");
+    let line = format!("backup leave shop --replica redis://{} --yes", valkey.address());
+    let mut leaving = start(&arguments(&cluster, "root", &line), &dir.path().join("leave.log"));
+    leaving.wait_for("is read-only");
+    leaving.pause();
+    root(&cluster, "keyspace alter shop --unset read-only --yes");
+    root(&cluster, "keyspace alter shop --read-only --yes");
+    leaving.resume();
+
+    leaving.wait_for("during the comparison");
+    assert!(!leaving.wait().success());
+    assert!(follower.terminate().success());
 }
 
 #[test]

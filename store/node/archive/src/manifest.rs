@@ -171,6 +171,13 @@ impl Manifest {
         self.shards.keys().filter_map(|id| self.keyspace(*id))
     }
 
+    /// The ids of the snapshots of a shard, oldest first. They are random, so the backup of another
+    /// cluster has none of them.
+    pub fn snapshot_ids(&self, shard: GroupId) -> impl Iterator<Item = u64> {
+        let snapshots = self.shards.get(&shard).into_iter().flat_map(History::snapshots);
+        snapshots.map(|snapshot| snapshot.id)
+    }
+
     #[must_use]
     pub fn keyspace(&self, id: GroupId) -> Option<ArchivedKeyspace> {
         let first = self.shards.get(&id)?;

@@ -4,13 +4,16 @@
 //! A replica tells nobody about a command that it rejects. So its dump is compared with one of the
 //! cluster itself. Neither comes from the follower.
 //!
-//! **Invariant:** the command changes nothing but `read_only`, and says how to take that back.
+//! **Invariants:** the command changes nothing but `read_only`, and says how to take that back. It
+//! stops the writes only after it has read both sides once, so that it finds most obstacles before.
 
+use super::archive::Archive;
 use super::follow::LEFT_BEHIND;
 use super::options::{Context, failed};
 use super::remote::{self, Info, Remote, RemoteTls};
 use crate::import::primary::Primary;
 use crate::import::source::Source;
+use crate::import::standby::FOLLOWER_FIELD;
 use crate::job::interrupted;
 use crate::keyspace::wait::Wait;
 use crate::load::{dumps, now, on_thread};
@@ -22,8 +25,10 @@ use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, grouped, print_json};
 use quorate_health::text::time;
+use quorate_health::{Health, NodeState};
 use quorate_management::{BackupInfo, KeyspaceInfo};
 use quorate_redis_data::{DATABASES_DEFAULT, UnixMs};
+use quorate_types::GroupId;
 use serde_json::json;
 use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
@@ -42,7 +47,7 @@ const LAST_WRITES_MS: i64 = 500;
   quorate backup leave redis --replica valkey://127.0.0.1:6390
   quorate backup leave redis --replica valkeys://:secret@10.0.0.7 --follower valkeys://:password@10.0.0.9:6380 --yes
 
-The replica must follow `quorate backup follow`. The command makes the keyspace read-only, waits for the replica, and compares all keys of both sides. It then says how to promote the replica. It deletes nothing, and reads keep working.
+The replica must follow `quorate backup follow`. All members must be up. The command first reads both sides as a trial. It then makes the keyspace read-only, waits for the replica, and compares all keys of both sides. It then says how to promote the replica. It deletes nothing, and reads keep working.
 
 If a key differs, the exit code is 1, and the keyspace stays read-only. To allow writes again: quorate keyspace alter KEYSPACE --unset read-only")]
 pub(crate) struct Args {
@@ -85,9 +90,13 @@ impl Args {
 
         let keyspace = runtime.block_on(api.list())?.named(&self.keyspace).map_err(failed)?.clone();
         let chain = Chain { context, connection, keyspace, follower, replica };
-        let checked = runtime.block_on(chain.check());
-        checked.map_err(|failure| Failure::new(format!("nothing was changed: {failure}")))?;
-        self.confirmation.ask(&format!("This stops all writes to keyspace {}.", self.keyspace))?;
+        let trial = chain.check();
+        let trial = trial.map_err(|why| Failure::new(format!("nothing was changed: {why}")))?;
+        self.confirmation.ask(&format!(
+            "This stops all writes to keyspace {}. Reading both sides has taken {} in a trial.",
+            self.keyspace,
+            time(trial.as_millis() as u64)
+        ))?;
 
         let started = Instant::now();
         let compared = runtime.block_on(async {
@@ -187,17 +196,66 @@ fn describe((database, key, difference): &(u16, bytes::Bytes, Difference)) -> St
 }
 
 impl Chain<'_> {
-    /// Fails unless the replica can be expected to catch up soon.
-    async fn check(&self) -> Result<(), Failure> {
-        let follower = self.follower.follower_info().await?;
+    /// Fails unless the comparison can be expected to end soon. Returns how long its reads take.
+    fn check(&self) -> Result<Duration, Failure> {
+        let runtime = &self.context.runtime;
+        let follower = runtime.block_on(self.follower.follower_info())?;
+        self.check_source(&follower)?;
+
+        runtime.block_on(async {
+            self.check_lag(&follower).await?;
+            self.check_members().await?;
+
+            eprintln!("reading both sides as a trial; writes continue");
+            let started = Instant::now();
+            tokio::try_join!(self.read_cluster(), self.read_replica())?;
+            Ok(started.elapsed())
+        })
+    }
+
+    /// The follower must read the backup of this keyspace, in this cluster.
+    fn check_source(&self, follower: &Info) -> Result<(), Failure> {
+        let KeyspaceInfo { name, id, .. } = &self.keyspace;
+        let followed = follower.text(FOLLOWER_FIELD).unwrap_or_default();
+        let manifest = Archive::open(self.context, None, None)?.manifest;
+        let is_followed = |snapshot| follower.number("snapshot_id") == Some(snapshot);
+
+        let what = if followed != name {
+            format!("follows keyspace {followed}, not {name}")
+        } else if follower.moment_ms().is_none() {
+            follower.progress()
+        } else if !manifest.snapshot_ids(GroupId(*id)).any(is_followed) {
+            format!(
+                "follows another cluster, or former shards of keyspace {name}: check --endpoints"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(self.follower.failure(&what))
+    }
+
+    async fn check_lag(&self, follower: &Info) -> Result<(), Failure> {
         let now_ms = self.time_of_cluster().await?;
         if follower.moment_ms().is_none_or(|at_ms| now_ms - at_ms > LAG_MAX_MS) {
             return Err(self.follower.failure(&format!("is behind: it {}", follower.progress())));
-        } else if follower.number("keyspace_id") != Some(self.keyspace.id) {
-            let what = format!("does not follow the shards of keyspace {}", self.keyspace.name);
-            return Err(self.follower.failure(&what));
         }
-        self.offset_of_replica(&follower).await.map(drop)
+        self.offset_of_replica(follower).await.map(drop)
+    }
+
+    /// A member that does not confirm the stop could still accept writes.
+    async fn check_members(&self) -> Result<(), Failure> {
+        // The owner of a keyspace may not be allowed to ask.
+        let Ok(health) = self.context.api.get::<Health>("/v1/health").await else { return Ok(()) };
+
+        let absent = health.nodes.iter().filter(|node| node.state != NodeState::Up);
+        let absent = Vec::from_iter(absent.map(|node| node.name.as_str()));
+        if absent.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(format!(
+            "all members must confirm that writes have stopped, and these are not up: {}. Start them, or remove them with `quorate member remove`",
+            absent.join(", ")
+        )))
     }
 
     async fn time_of_cluster(&self) -> Result<i64, Failure> {
@@ -216,7 +274,7 @@ impl Chain<'_> {
     async fn stop_and_compare(&self) -> Result<Differences, Failure> {
         let api = &self.context.api;
         let stopped = api.alter(&self.keyspace, &json!({ "read_only": true })).await?;
-        Wait::at_most(WAIT_MAX).for_all(api, stopped).await?;
+        Wait::at_most(WAIT_MAX).for_all(api, stopped.clone()).await?;
         let stopped_ms = self.time_of_cluster().await? + LAST_WRITES_MS;
 
         eprintln!("keyspace {} is read-only; waiting for the replica", self.keyspace.name);
@@ -226,7 +284,25 @@ impl Chain<'_> {
         eprintln!("comparing all keys");
         let (original, copy) = tokio::try_join!(self.read_cluster(), self.read_replica())?;
         let read_at = UnixMs(self.time_of_cluster().await?);
-        on_thread(move || Differences::between(original, copy, read_at).map_err(failed)).await
+        let compare = move || Differences::between(original, copy, read_at).map_err(failed);
+        let differences = on_thread(compare).await?;
+
+        self.check_still_stopped(&stopped).await?;
+        Ok(differences)
+    }
+
+    /// Somebody else may have allowed writes meanwhile, if only for a moment.
+    async fn check_still_stopped(&self, stopped: &KeyspaceInfo) -> Result<(), Failure> {
+        let list = self.context.api.list().await?;
+        let now = list.named(&stopped.name).map_err(failed)?;
+        let is_same = (now.id, now.awaited_version) == (stopped.id, stopped.awaited_version);
+        if is_same && now.declaration.read_only {
+            return Ok(());
+        }
+        Err(Failure::new(format!(
+            "someone has changed keyspace {} during the comparison, so the replica may lack writes. Run this command again",
+            stopped.name
+        )))
     }
 
     async fn wait_for_follower(&self, at_ms: i64) -> Result<Info, Failure> {

@@ -61,9 +61,17 @@ impl<'a> Remote<'a> {
 
     pub async fn ask(&self, request: &[&[u8]]) -> Result<Reply, Failure> {
         match self.servers.ask(self.address(), request).await {
-            Ok(Reply::Error(why)) => Err(self.failure(&format!("responds: {}", text(&why)))),
-            reply => reply.map_err(|error| self.failure(&format!("cannot be asked: {error}"))),
+            Ok(Reply::Error(why)) => Err(self.advise(&format!("responds: {}", text(&why)))),
+            reply => reply.map_err(|error| self.advise(&format!("cannot be asked: {error}"))),
         }
+    }
+
+    /// Each role has a flag with its name.
+    fn advise(&self, what: &str) -> Failure {
+        self.failure(&format!(
+            "{what}. If it runs with a password or TLS, use --{} valkeys://:PASSWORD@HOST:PORT and --redis-cacert",
+            self.role
+        ))
     }
 
     pub async fn info(&self) -> Result<Info, Failure> {

@@ -189,7 +189,7 @@ impl Following<'_> {
     fn run(&mut self) -> Result<(), Failure> {
         loop {
             let pause = self.step()?;
-            self.primary.state().is_whole = self.follower.whole_copy().is_some();
+            self.describe_copy();
             if !self.serve_requests(pause) {
                 return Ok(());
             }
@@ -201,6 +201,12 @@ impl Following<'_> {
                 self.report_lag()?;
             }
         }
+    }
+
+    fn describe_copy(&self) {
+        let mut state = self.primary.state();
+        state.is_whole = self.follower.whole_copy().is_some();
+        state.snapshot_id = state.id.and_then(|id| self.archive.manifest.snapshot_ids(id).last());
     }
 
     /// Returns how long to wait for a newer manifest.

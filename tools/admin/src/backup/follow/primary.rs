@@ -49,6 +49,8 @@ pub(super) struct Replication {
     pub backlog: Backlog,
     /// The shards that the backlog is from.
     pub id: Option<GroupId>,
+    /// The newest snapshot of the first one. It tells this backup from that of another cluster.
+    pub snapshot_id: Option<u64>,
     /// Whether a dump can be taken now.
     pub is_whole: bool,
     /// Why the last step has failed or paused.
@@ -71,6 +73,7 @@ impl Primary {
         let state = Replication {
             backlog,
             id: None,
+            snapshot_id: None,
             is_whole: false,
             problem: None,
             replicas: BTreeMap::new(),
@@ -121,6 +124,7 @@ impl Primary {
 
         field(FOLLOWER_FIELD, &self.keyspace);
         field("keyspace_id", &state.id.map_or(-1, |id| i64::from(id.0)));
+        field("snapshot_id", &state.snapshot_id.unwrap_or(0));
         field("moment_ms", &backlog.at_ms().unwrap_or(-1));
         field("lag_ms", &lag_ms(backlog.at_ms()));
         field("problem", &one_line(state.problem(now_ms).unwrap_or("")));
