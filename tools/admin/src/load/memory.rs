@@ -8,7 +8,7 @@ use quorate_command::failure::Failure;
 use quorate_health::text::bytes;
 
 /// What a command needs besides the data that it counts: its code, and its buffers.
-const BASE_BYTES: u64 = 96 << 20;
+pub(crate) const BASE_BYTES: u64 = 96 << 20;
 /// Small keys need about four times as much in memory.
 const SLICE_LEN_BYTES: u64 = 8 << 20;
 /// A request to a source should return about this much.

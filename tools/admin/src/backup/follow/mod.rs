@@ -11,12 +11,13 @@ use super::archive::Archive;
 use super::moment::show;
 use super::options::{Context, Origin, failed, read_trimmed};
 use crate::job::interrupted;
+use crate::load::memory::BASE_BYTES;
 use crate::load::now;
 use backlog::Backlog;
 use port::Port;
 pub(super) use primary::LAG_USUAL_MAX_MS;
 use primary::{Dump, Primary, Request};
-use quorate_archive::{FollowError, Follower, Progress, Source};
+use quorate_archive::{FollowError, Follower, Progress, ReadError, Source};
 use quorate_backup::{DumpWriter, check_temporary_space, random_hash_seed};
 use quorate_command::connection::block_on;
 use quorate_command::failure::Failure;
@@ -231,7 +232,11 @@ impl Following<'_> {
     }
 
     fn failure(&self, error: &FollowError) -> Failure {
-        Failure::new(format!("cannot follow keyspace {}: {error}", self.primary.keyspace))
+        let mut text = format!("cannot follow keyspace {}: {error}", self.primary.keyspace);
+        if let FollowError::Read(ReadError::NoMemory { needed_bytes, .. }) = error {
+            text += &format!(". With its buffers, it needs {}", bytes(needed_bytes + BASE_BYTES));
+        }
+        Failure::new(text)
     }
 
     /// Replicas keep their data during an outage of any length.
@@ -347,6 +352,16 @@ impl Following<'_> {
         let shards = Vec::from_iter(self.follower.whole_copy().into_iter().flatten());
         check_temporary_space(0, shards.iter().map(|(shard, _)| shard.memory_bytes()).sum())?;
 
+        // All shards have the same libraries.
+        let codes = shards.first().map(|(shard, _)| shard.library_codes()).unwrap_or_default();
+        for code in codes.iter().filter(|code| flavor == Flavor::Redis && needs_valkey(code)) {
+            let title = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
+            eprintln!(
+                "warning: the library \"{}\" uses the name `server`, which Redis lacks. A Redis replica can exit when it loads it: write `redis` instead",
+                title.escape_ascii()
+            );
+        }
+
         let file = tempfile::tempfile()?;
         let mut dump =
             DumpWriter::with_flavor(BufWriter::new(&file), LONG_AGO, flavor).map_err(failed)?;
@@ -355,5 +370,22 @@ impl Following<'_> {
         }
         dump.finish().map_err(failed)?;
         Ok(file)
+    }
+}
+
+/// Whether Lua code seems to use `server`, which is Valkey's second name for `redis`.
+fn needs_valkey(code: &[u8]) -> bool {
+    let mut names = code.split(|byte| !(byte.is_ascii_alphanumeric() || b"_.".contains(byte)));
+    names.any(|name| name.strip_prefix(b"server.").is_some_and(|field| !field.is_empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::needs_valkey;
+
+    #[test]
+    fn a_library_in_the_dialect_of_valkey_is_recognized() {
+        assert!(needs_valkey(b"#!lua name=f\nserver.register_function('f', f)"));
+        assert!(!needs_valkey(b"-- Asks the server.\nreturn redis.call('GET', my_server.key)"));
     }
 }
