@@ -127,10 +127,10 @@ fn leaving_fails_if_writes_were_allowed_meanwhile() {
     let line = format!("backup leave shop --replica redis://{} --yes", valkey.address());
     let mut leaving = start(&arguments(&cluster, "root", &line), &dir.path().join("leave.log"));
     leaving.wait_for("is read-only");
-    leaving.pause();
+    leaving.signal("STOP");
     root(&cluster, "keyspace alter shop --unset read-only --yes");
     root(&cluster, "keyspace alter shop --read-only --yes");
-    leaving.resume();
+    leaving.signal("CONT");
 
     leaving.wait_for("during the comparison");
     assert!(!leaving.wait().success());
