@@ -116,21 +116,22 @@ fn leaving_fails_if_writes_were_allowed_meanwhile() {
     let Some(valkey) = Server::valkey() else { return };
     let dir = tempfile::tempdir().unwrap();
     let cluster = backed_up(dir.path());
-    Redis::open(&cluster, 0, "KEYSPACE shop").check("SET text 1", "OK");
+    let mut client = Redis::open(&cluster, 0, "KEYSPACE shop");
+    client.check("SET text 1", "OK");
     let (follower, address) =
         follow(dir.path(), &format!("shop --from {}/bucket", dir.path().display()));
     let mut replica = replica_of(&valkey, &address);
     wait_for(&mut replica, "GET text", "1");
 
-    // This leaves time to pause the command.
-    replica.check("CONFIG SET repl-diskless-sync-delay 3", "OK");
+    // The command waits until the replica has executed this write.
+    replica.check("CLIENT PAUSE 600000 WRITE", "OK");
+    client.check("SET text 2", "OK");
     let line = format!("backup leave shop --replica redis://{} --yes", valkey.address());
     let mut leaving = start(&arguments(&cluster, "root", &line), &dir.path().join("leave.log"));
     leaving.wait_for("is read-only");
-    leaving.signal("STOP");
     root(&cluster, "keyspace alter shop --unset read-only --yes");
     root(&cluster, "keyspace alter shop --read-only --yes");
-    leaving.signal("CONT");
+    replica.check("CLIENT UNPAUSE", "OK");
 
     leaving.wait_for("during the comparison");
     assert!(!leaving.wait().success());
