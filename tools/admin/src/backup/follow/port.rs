@@ -14,7 +14,7 @@ use quorate_tls::{Acceptor, Incomplete, Listener};
 use quorate_types::Lock;
 use std::fmt::Display;
 use std::io::{self, Read, Seek};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
@@ -209,6 +209,17 @@ fn standby_name(name: &[u8]) -> Option<&str> {
     str::from_utf8(name).ok().filter(|_| is_plain && name.len() <= NAME_LEN_MAX_BYTES)
 }
 
+/// Standbys on several machines can all call their cluster 127.0.0.1. Returns such a name with the
+/// address of its machine instead.
+fn seen_from(peer: SocketAddr, name: &str) -> Option<String> {
+    let (host, port) = name.rsplit_once(':')?;
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_local = host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback());
+
+    let address = SocketAddr::new(peer.ip(), port.parse().ok()?);
+    (is_local && !peer.ip().is_loopback()).then(|| address.to_string())
+}
+
 impl Connection<'_> {
     /// Any user name is accepted.
     async fn wait_for(&mut self, password: &str) -> io::Result<()> {
@@ -275,7 +286,10 @@ impl Connection<'_> {
 
     fn manage_standby(&self, command: &str, name: &[u8], rest: &[Bytes]) -> Reply {
         let mut state = self.port.primary.state();
-        match (command, standby_name(name), rest) {
+        let name = standby_name(name);
+        // The operator takes a name from `INFO`, where it is unique already.
+        let own = name.filter(|_| command != PROMOTE).and_then(|it| seen_from(self.address, it));
+        match (command, own.as_deref().or(name), rest) {
             (STANDBY, Some(name), []) => {
                 state.order_for(name, self.id).map_or(Reply::Null, |order| {
                     Reply::Array(
@@ -403,6 +417,23 @@ async fn receive_offsets(
             && let Some(replica) = primary.state().replicas.get_mut(&id)
         {
             replica.acknowledged = parse_offset(offset);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::seen_from;
+
+    #[test]
+    fn standbys_on_other_machines_get_different_names() {
+        for (peer, name, expected) in [
+            ("10.1.0.7:5000", "127.0.0.1:6379", Some("10.1.0.7:6379")),
+            ("10.1.0.8:5000", "localhost:6379", Some("10.1.0.8:6379")),
+            ("10.1.0.7:5000", "10.1.0.1:6379", None),
+            ("127.0.0.1:5000", "127.0.0.1:6379", None),
+        ] {
+            assert_eq!(seen_from(peer.parse().unwrap(), name).as_deref(), expected);
         }
     }
 }
