@@ -115,6 +115,8 @@ fn main() -> ExitCode {
 
 #[cfg(test)]
 mod tests {
+    // It only gives libraries the same features as in other tests. Cargo would call it unused.
+    use quorate_testkit as _;
     use std::collections::BTreeSet;
 
     /// With an integration test, `cargo test` would build this large program twice.
