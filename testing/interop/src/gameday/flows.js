@@ -18,7 +18,8 @@ for (const host of hosts) {
   const work = async (job) => {
     if (job.name === 'parent') report({ completed: job.id });
   };
-  new Worker('work', work, { connection }).on('error', logError);
+  // BullMQ gives up a job that has stalled twice. The log tells that from a job that the cluster has lost.
+  new Worker('work', work, { connection }).on('error', logError).on('failed', (job, error) => logError(error));
 }
 
 createInterface({ input: process.stdin }).on('line', (line) => {
