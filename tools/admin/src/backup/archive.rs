@@ -52,8 +52,8 @@ struct RecentMoment {
 }
 
 impl RecentMoment {
-    /// Whether the backup has yet to get it. `ends_ms` has the last moment of each keyspace that has
-    /// had one name, or `None` for one without any.
+    /// Whether the backup has yet to get it. `ends_ms` has the last moment of each keyspace that
+    /// has had one name, or `None` for one without any.
     fn is_due(&self, ends_ms: &[Option<i64>]) -> bool {
         // An end that is long ago is that of a former keyspace, unless it is the newest one. Then
         // the backup has stalled, and the next leader continues it.
