@@ -26,6 +26,8 @@ const SHUTDOWN_MS: u64 = 10_000;
 pub const STARTING_MS: u64 = 20_000;
 /// The maximum difference between the moments at which two statuses are taken.
 pub const SKEW_MS: u64 = 3_000;
+/// A member flaps if it has become suspected this often in one minute.
+const SUSPICIONS_MIN: u64 = 3;
 
 /// An endpoint from which the caller got no status.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,6 +52,8 @@ pub struct Member<'a> {
     pub listed: &'a MemberStatus,
     pub status: Option<&'a NodeStatus>,
     pub state: NodeState,
+    /// Whether most other nodes have lost it several times in the last minute.
+    pub is_flapping: bool,
     /// The time since any other node has heard it.
     pub silent_ms: u64,
     /// Why the caller could not reach its client port.
@@ -147,6 +151,10 @@ impl<'a> Member<'a> {
         let silent_ms = heard.map(silence).min().or(views.iter().map(silence).max()).unwrap_or(0);
         let is_suspected = views.iter().any(|(_, view)| view.is_suspected);
 
+        // A node that flaps suspects all others, so one observer is not enough.
+        let witnesses = views.iter().filter(|(_, view)| view.suspicions >= SUSPICIONS_MIN).count();
+        let is_flapping = 2 * witnesses > views.len();
+
         let shut_down_ms = views.iter().filter_map(|(_, view)| view.shut_down_ms).min();
         // If it was heard later, it has started again.
         let shut_down_ms = shut_down_ms.filter(|ms| *ms <= silent_ms.saturating_add(SHUTDOWN_MS));
@@ -176,7 +184,7 @@ impl<'a> Member<'a> {
             None => NodeState::Up,
         };
 
-        Member { listed, status, state, silent_ms, unreached }
+        Member { listed, status, state, is_flapping, silent_ms, unreached }
     }
 
     /// How far its start is, if it has told the caller.

@@ -370,6 +370,8 @@ pub struct MemberStatus {
     pub round_trip_us: Option<u64>,
     /// In how many of the last 60 seconds the round trip was much longer than usual.
     pub late_round_trips: u64,
+    /// How often it has become suspected in the last 60 seconds, without a clean shutdown.
+    pub suspicions: u64,
     /// Compared with the clocks of most members.
     pub clock_ahead_ms: Option<i64>,
 }

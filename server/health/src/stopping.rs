@@ -1,7 +1,8 @@
 //! Whether a node may stop: each of its shards keeps a quorum that has caught up.
 //!
 //! **Invariant:** a replica counts only if its own status shows its data. The status of a node with
-//! a new disk does not speak for its old id.
+//! a new disk does not speak for its old id. A node that flaps does not count, even at a moment at
+//! which it responds: a quorum that depends on it keeps losing its leader.
 
 use crate::cluster::Cluster;
 use crate::keyspace::{Keyspace, Shard};
@@ -28,11 +29,13 @@ pub fn stop_obstacle(statuses: &[NodeStatus], name: &str) -> Option<StopObstacle
         return Some(StopObstacle::Permanent(format!("The members are {members}.")));
     }
 
+    let is_flapping = |node: &str| cluster.members.get(node).is_some_and(|node| node.is_flapping);
     let mut permanent = None;
     for keyspace in &Keyspace::all(&cluster) {
         for shard in keyspace.shards.iter().filter(|shard| shard.has_voter(name)) {
-            let counts =
-                |node: &str| node != name && has_caught_up(&cluster, keyspace, shard, node);
+            let counts = |node: &str| {
+                node != name && !is_flapping(node) && has_caught_up(&cluster, keyspace, shard, node)
+            };
             if shard.spare(counts).is_some() {
                 continue;
             }
@@ -45,7 +48,12 @@ pub fn stop_obstacle(statuses: &[NodeStatus], name: &str) -> Option<StopObstacle
             let awaited: Vec<&str> = shard.nodes().filter(is_awaited).collect();
             let part = keyspace.part(&[shard.number]);
             if !awaited.is_empty() {
-                let text = format!("{part} waits for {}.", list(awaited));
+                let mut text = format!("{part} waits for {}.", list(&awaited));
+                if let Some(node) = awaited.into_iter().find(|node| is_flapping(node)) {
+                    text = format!(
+                        "{text} {node} has been unreachable repeatedly in the last minute."
+                    );
+                }
                 return Some(StopObstacle::Temporary(text));
             }
             permanent.get_or_insert(format!("{part} has too few replicas to work without it."));

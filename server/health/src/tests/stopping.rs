@@ -27,6 +27,20 @@ fn a_node_may_stop_if_the_other_replicas_have_caught_up() {
 }
 
 #[test]
+fn a_node_that_flaps_does_not_count_while_it_responds() {
+    let mut world = World::new(3, &[]);
+    for (observer, observed) in [(1, 2), (3, 2), (2, 1), (2, 3)] {
+        world.node(observer).members[observed - 1].suspicions = 3;
+    }
+
+    let text =
+        "The keyspace default waits for n2. n2 has been unreachable repeatedly in the last minute.";
+    let waits = Some(StopObstacle::Temporary(text.to_owned()));
+    assert_eq!(stop_obstacle(&world.statuses, "n3"), waits);
+    assert_eq!(stop_obstacle(&world.statuses, "n2"), None, "only n2 suspects the others");
+}
+
+#[test]
 fn each_shard_of_the_node_counts() {
     let mut world = World::new(5, &[PLAYERS]);
     world.replica(2, 1).applied_index = 5;

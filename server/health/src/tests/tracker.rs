@@ -134,6 +134,22 @@ fn the_wait_for_initial_members_does_not_count_as_a_failure() {
 }
 
 #[test]
+fn a_node_counts_the_suspicions_of_a_minute_without_clean_shutdowns() {
+    let mut node = Node::new();
+    for shut_down_ms in [None, Some(500), None] {
+        for is_suspected in [true, false] {
+            let member = &mut node.status.members[1];
+            (member.is_suspected, member.shut_down_ms) = (is_suspected, shut_down_ms);
+            node.run(2, |_| {});
+        }
+    }
+    assert_eq!(node.status.members[1].suspicions, 2);
+
+    node.run(60, |_| {});
+    assert_eq!(node.status.members[1].suspicions, 0);
+}
+
+#[test]
 fn a_node_remembers_when_it_was_last_cut_off() {
     let mut node = Node::new();
     assert_eq!(node.status.rejoined_ms, None);

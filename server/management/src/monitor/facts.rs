@@ -294,6 +294,7 @@ fn of_members(
             via: link.and_then(|link| link.via).map(|id| names.of(id)),
             shut_down_ms: shutdowns.get(&member.id).copied().map(ms),
             late_round_trips: 0,
+            suspicions: 0,
             round_trip_us: round_trip_us.filter(|us| *us > 0),
             clock_ahead_ms: clocks_ahead_ms.get(&member.id).copied(),
             client_urls: member.client_urls,
