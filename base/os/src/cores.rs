@@ -1,7 +1,14 @@
-//! The number of cores for which this process starts threads.
+//! The number of cores for which this process starts threads, and how long it keeps spare ones.
 
 use std::num::NonZero;
 use std::sync::OnceLock;
+use std::time::Duration;
+
+/// How long a thread for blocking work waits for more of it before it ends.
+///
+/// Tokio wakes these threads in turn. With its default of 10 s, a few tasks per second keep all
+/// threads of the largest burst alive, and each one keeps about 1 MB in the allocator.
+pub const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(200);
 
 static CORES: OnceLock<NonZero<usize>> = OnceLock::new();
 

@@ -10,7 +10,7 @@ mod macos;
 mod ports;
 mod proc;
 
-pub use cores::{cores, set_cores};
+pub use cores::{THREAD_KEEP_ALIVE, cores, set_cores};
 pub use ports::ReservedPort;
 pub use proc::{
     CpuTime, Memory, Process, available_memory_bytes, machine_memory_bytes, run_queue_delay,

@@ -51,8 +51,11 @@ impl Threads {
             let (exits, next_exits) = unbounded_channel();
             let own_exits = exits.clone();
             let on_idle = move || standby::on_idle(before_sleep, &own_exits);
-            let runtime =
-                Builder::new_current_thread().enable_all().on_thread_park(on_idle).build()?;
+            let runtime = Builder::new_current_thread()
+                .thread_keep_alive(quorate_os::THREAD_KEEP_ALIVE)
+                .enable_all()
+                .on_thread_park(on_idle)
+                .build()?;
             let handle = runtime.handle().clone();
 
             let thread = |name| std::thread::Builder::new().name(name).stack_size(STACK_LEN_BYTES);

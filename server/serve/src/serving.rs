@@ -24,9 +24,12 @@ const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// # Errors
 /// The task's failure, or that the runtime cannot start.
 pub fn run<T>(task: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    let runtime =
-        builder.worker_threads(quorate_os::cores()).enable_all().build().map_err(no_threads)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(quorate_os::cores())
+        .thread_keep_alive(quorate_os::THREAD_KEEP_ALIVE)
+        .enable_all()
+        .build()
+        .map_err(no_threads)?;
     runtime.block_on(task)
 }
 

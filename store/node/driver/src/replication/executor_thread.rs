@@ -95,6 +95,7 @@ impl ExecutorThread {
         } = self;
 
         let runtime = tokio::runtime::Builder::new_current_thread()
+            .thread_keep_alive(quorate_os::THREAD_KEEP_ALIVE)
             .enable_all()
             .event_interval(SOCKET_POLL_INTERVAL)
             // Before this thread sleeps, it runs the actors that it has given work to.

@@ -402,7 +402,10 @@ impl Running {
             let handle = self.handle.clone();
             let sender = self.disk.log.clone();
             let stop = self.stop_backup.clone();
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .thread_keep_alive(quorate_os::THREAD_KEEP_ALIVE)
+                .enable_all()
+                .build()?;
             self.threads.spawn("backup", move || {
                 runtime
                     .block_on(stop.run_until_cancelled(archiving::run(&handle, &sender, reader)));
