@@ -12,7 +12,7 @@ use crate::world::nodes::hosts::Hosts;
 use crate::world::{MS, World, coverage_points};
 use quorate_consensus::raft::Configuration;
 use quorate_membership::{GroupPlacement, Job, MemberCommand, Task};
-use quorate_node::declaration::DEFAULT_GROUP;
+use quorate_node::declaration::{DEFAULT_GROUP, Level};
 use quorate_types::{GroupId, NodeId, Time, reach};
 
 /// Maximum response time of a healed cluster, without network and disk latency.
@@ -250,24 +250,25 @@ impl<'a> LivenessCheck<'a> {
                 return Vec::new();
             }
 
-            // The controller removes a member that has a successor, unless it may have had the only
-            // copy of a write.
-            let needs_operator = |id: &NodeId| {
-                !env.scenario.settings.healing
-                    || members.is_replaced(*id)
-                        && env.scenario.leaderless.iter().any(|keyspace| {
-                            keyspace.writes == 1
-                                || keyspace.level == quorate_node::declaration::Level::Causal
-                        })
-            };
-            if let (Some(id), Some(leader)) =
-                (lost.filter(needs_operator), hosts.leader_of(DEFAULT_GROUP))
+            if let (Some(id), Some(leader)) = (lost, hosts.leader_of(DEFAULT_GROUP))
+                && self.needs_operator(id, leader)
             {
                 coverage_points::LOST_MEMBER_REMOVED.reach();
                 self.world.kv(leader).propose(MemberCommand::Remove { id });
             }
             self.wait(self.settling_ns);
         }
+    }
+
+    /// The controller removes a `lost` member that has a successor, unless it may have had the only
+    /// copy of a write. The catalog of the `leader` also has the keyspaces that jobs have made.
+    fn needs_operator(&self, lost: NodeId, leader: NodeId) -> bool {
+        let env = &self.world.env;
+        let has_lone_writes = self.world.with_cluster(leader, |cluster| {
+            let mut keyspaces = cluster.declarations.hosted();
+            keyspaces.any(|keyspace| keyspace.level == Level::Causal || keyspace.writes == Some(1))
+        });
+        !env.scenario.settings.healing || env.checks.members().is_replaced(lost) && has_lone_writes
     }
 
     /// A key that a lone node with a fast clock has written expires late. Its deletion needs as
