@@ -61,6 +61,22 @@ fn a_volume_that_returns_while_its_successor_starts_keeps_its_node_a_member() {
     assert_eq!(run(&scenario.expect("a valid scenario"), false).violation, None);
 }
 
+/// Otherwise, each failure to heal would be minimized to this scenario, which nothing can heal.
+#[test]
+fn a_node_that_the_quorum_needs_never_loses_its_disk() {
+    for nodes in [1, 2] {
+        let core = Vec::from_iter(1..=nodes + 1);
+        let text = format!(
+            "format = 1\nnodes = {nodes}\nnew_members = 1\ncore = {core:?}\ntiming_seed = 0\n\
+             faulty_ms = 1000\nhealing_ms = 6000\noperations = []\n\
+             faults = [{{ at_us = 900000, fault = 'wipe', target = {{ node = 1 }}, what = 'all' }}]\n\
+             settings = {{ healing = true }}"
+        );
+        let scenario = Scenario::from_toml(&text).expect("a valid scenario");
+        assert_eq!(run(&scenario, false).violation, None, "{nodes} nodes");
+    }
+}
+
 /// Five nodes and shards on three of them. Two nodes start without their volumes in odd seeds.
 #[test]
 fn volumes_that_vanish_together_and_return_lose_nothing() {

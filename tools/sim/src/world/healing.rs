@@ -170,9 +170,10 @@ impl World {
         true
     }
 
-    /// Whether a host is left that can stand for `id` with a new disk.
+    /// Whether a host is left that can stand for `id` with a new disk, and a quorum that admits it.
     fn can_rejoin(&self, id: NodeId) -> bool {
         id.0 <= self.env.scenario.nodes
+            && self.env.scenario.quorum() < self.env.scenario.nodes
             && (self.healing.successors.len() as u64) < self.env.scenario.new_members
             && self.env.checks.members().present.contains_key(&id)
     }
