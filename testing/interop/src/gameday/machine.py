@@ -128,6 +128,8 @@ class Machine:
         self.is_cut_off = False
         # Why its node has ended without being told to.
         self.deaths = []
+        # When the run has started it after a SIGKILL.
+        self.revived_at = []
         # When the run has last started it, and then when it was ready. A restart after a crash does not count.
         self.started_at = 0
         # Whether it is removed from its cluster, so that its node ends by itself.
@@ -173,6 +175,8 @@ class Machine:
             return
         self.should_run = True
         self.started_at = time.monotonic()
+        if self.process and self.process.returncode == -signal.SIGKILL:
+            self.revived_at.append(self.started_at)
         self.read_notices()
         self.has_started = False
         self.process = self.spawn()

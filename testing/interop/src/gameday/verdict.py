@@ -24,6 +24,8 @@ OUTAGE_S = 12
 ERRORS_MIN, ERRORS_SHARE_MAX = 10, 1 / 3
 # What all nodes together may use afterwards: this many times what they used before, and this much more.
 USAGE_MAX = {"bytes of memory": (1.3, 100 * MIB), "bytes on disks": (2, 500 * MIB), "cores": (3, 0.5)}
+# Health warns of this many crashes of a node in ten minutes. A start can take another minute.
+CRASHES_MIN, CRASHES_S = 3, 660
 # Advice that changes nothing. The rest would end the condition, or give up data.
 READING_ADVICE = r"quorate (status|audit|\S+ (list|show|status))\b(?!.*--follow)"
 
@@ -222,11 +224,21 @@ class Run:
             if self.cluster.serving() == serving and time.monotonic() > self.counts_from and not self.load.is_paused:
                 self.report("health", "does not respond:", str(error))
             return
-        warnings = [finding for finding in findings if finding["severity"] != "note"]
+        warnings = [finding for finding in findings if self.is_warning(finding)]
         self.warnings.update(f"{warning['kind']}: {warning['problem']}" for warning in warnings)
         self.check_warnings({warning["kind"]: warning["problem"] for warning in warnings})
         for finding in findings:
             self.follow_advice(finding)
+
+    def is_warning(self, finding):
+        """Without the true warning of crashes that the run knows about. It lasts for ten minutes, so later pairs see it."""
+        if finding["kind"] != "node-crashes":
+            return finding["severity"] != "note"
+
+        machine = next(machine for machine in self.cluster.machines if machine.name == finding["node"])
+        kills = sum(time.monotonic() - moment < CRASHES_S for moment in machine.revived_at)
+        # Rule 2 reports a death.
+        return kills < CRASHES_MIN and not machine.deaths
 
     def check_service(self):
         """Rule 3: the clients of the other nodes are served."""
@@ -339,10 +351,7 @@ class Run:
             findings = self.cluster.get("/v1/health")["findings"]
         except ERRORS as error:
             return [f"health does not respond: {error}"]
-        # Rule 2 reports a death. Its finding would last for ten minutes.
-        if any(machine.deaths for machine in self.cluster.machines):
-            findings = [finding for finding in findings if finding["kind"] != "node-crashes"]
-        return [f"{finding['kind']}: {finding['problem']}" for finding in findings if finding["severity"] != "note"]
+        return [f"{finding['kind']}: {finding['problem']}" for finding in findings if self.is_warning(finding)]
 
     def audit(self):
         """Rule 1: nothing is lost."""
