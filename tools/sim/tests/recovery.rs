@@ -295,3 +295,9 @@ fn recoveries_under_random_faults_violate_nothing() {
     let count: usize = seeds(8).map(recovered).sum();
     assert_coverage!(count > 0);
 }
+
+/// The seven first voters become five just after three of these five are lost.
+#[test]
+fn the_default_keyspace_is_recovered_if_a_change_of_its_voters_costs_it_the_majority() {
+    assert_eq!(run(&draw(519_935, &DrawOptions::default()), false).violation, None);
+}

@@ -49,11 +49,7 @@ impl World {
             if !self.healing.has_harm()
                 && self.env.checks.groups().all(|group| self.survives(group, &lost))
             {
-                let has_lost_majority =
-                    self.env.checks.groups().any(|group| self.needs_any_of(group, &lost));
-                self.recovery.has_lost_majority = has_lost_majority;
-                self.recovery.has_lost_default = self.needs_any_of(DEFAULT_GROUP, &lost);
-
+                self.note_lost_majorities(&lost);
                 lost.iter().for_each(|id| self.crash(*id, true));
                 self.recovery.off = lost;
                 self.recovery.has_begun = true;
@@ -73,10 +69,15 @@ impl World {
             return self.start_lost_node(&recovery.lost);
         }
 
+        // A leader that has not missed the nodes yet can still choose them as its voters.
+        let has_started = job.is_some();
+        if !has_started {
+            self.note_lost_majorities(&recovery.lost);
+        }
+
         // Each round uses another node, like a command that is interrupted and repeated.
         self.recovery.rounds += 1;
         let id = NodeId(1 + self.recovery.rounds % self.env.scenario.hosts());
-        let has_started = job.is_some();
         let responds = self.hosts.is_up(id) && !self.hosts.is_paused(id);
         // The only node that has applied the start of the job can fail during the recovery. So the
         // operator goes by what this node knows.
@@ -93,6 +94,12 @@ impl World {
                 .for_each(|change| _ = self.kv(id).propose(change.into()));
         }
         self.env.timeline.schedule(ROUND_NS, Event::Recover);
+    }
+
+    fn note_lost_majorities(&mut self, lost: &BTreeSet<NodeId>) {
+        let has_lost_any = self.env.checks.groups().any(|group| self.needs_any_of(group, lost));
+        self.recovery.has_lost_majority |= has_lost_any;
+        self.recovery.has_lost_default |= self.needs_any_of(DEFAULT_GROUP, lost);
     }
 
     /// Does one round of the request that `id` has received.
