@@ -15,7 +15,7 @@ use std::panic::UnwindSafe;
 const WITHIN: [(Bug, u64); 26] = [
     (bugs::SEQUENCE_REUSED, 200),
     (bugs::INCARNATION_UNCONFIRMED, 1000),
-    (bugs::OUTDATED_STATE_KEPT, 1000),
+    (bugs::OUTDATED_STATE_KEPT, 0),
     (bugs::INCARNATION_UNSYNCED, 200),
     (bugs::INCARNATION_UNLOGGED, 200),
     (bugs::EARLIER_INCARNATION_ACCEPTED, 0),
