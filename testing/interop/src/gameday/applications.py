@@ -339,9 +339,16 @@ class Flows(Application):
         with contextlib.suppress(Failed):
             until("all flows have ended", lambda: kept <= self.completed)
         if missing := kept - self.completed:
-            yield f"{len(missing)} of {len(self.acknowledged)} flows have not ended"
+            yield f"{len(missing)} of {len(self.acknowledged)} flows have not ended: {self.state_of(min(missing))}"
         if foreign := [job for job in self.completed if not job.startswith(self.user)]:
             yield f"its worker has got {foreign[0]} from another tenant"
+
+    def state_of(self, parent):
+        """What the cluster has of a flow. It tells a lost write from a job that BullMQ has left behind."""
+        client = self.cluster.redis(self.user)
+        key = f"bull:work:{parent}"
+        children = [*client.smembers(f"{key}:dependencies"), *client.hkeys(f"{key}:processed")]
+        return {job: client.hgetall(job) for job in [key, *children]}
 
 
 class Shop(Application):
