@@ -294,7 +294,7 @@ class Histories(Application):
 
 
 class Flows(Application):
-    """A tenant's BullMQ with its default settings: `flows.js`. A step adds a parent job with two children."""
+    """A tenant's BullMQ with the settings of the manual: `flows.js`. A step adds a parent job with two children."""
 
     user = "team"
     pause_s = 10

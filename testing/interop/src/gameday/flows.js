@@ -10,6 +10,9 @@ const logError = (error) => console.error(new Date().toISOString(), error.messag
 const { QUORATE_CERT, QUORATE_KEY } = process.env;
 const identity = QUORATE_CERT && { cert: readFileSync(QUORATE_CERT), key: readFileSync(QUORATE_KEY) };
 
+// As the manual advises. BullMQ counts an error in the command that finishes a job as a failure of that job.
+const opts = { attempts: 5 };
+
 const producers = new Map();
 for (const host of hosts) {
   const connection = { host, username, password, tls: { ca: readFileSync(caFile), ...identity } };
@@ -24,10 +27,10 @@ for (const host of hosts) {
 
 createInterface({ input: process.stdin }).on('line', (line) => {
   const { host, job } = JSON.parse(line);
-  const children = ['first', 'second'].map((name) => ({ name, queueName: 'work' }));
+  const children = ['first', 'second'].map((name) => ({ name, queueName: 'work', opts }));
   producers
     .get(host)
-    .add({ name: 'parent', queueName: 'work', opts: { jobId: job }, children })
+    .add({ name: 'parent', queueName: 'work', opts: { ...opts, jobId: job }, children })
     .then(
       () => report({ added: job }),
       (error) => report({ added: job, error: error.message }),
