@@ -5,10 +5,11 @@ use super::Violation;
 use crate::source::blank;
 use crate::tree::{File, Tree};
 
-/// The only crate that may have unsafe code (ADR 91).
-const UNSAFE_MANIFEST: &str = "store/data/lua-stack/Cargo.toml";
-/// Cargo cannot change a single inherited lint, so these crates list their own.
-const WITH_OWN_LINTS: [&str; 2] = [UNSAFE_MANIFEST, "testing/testkit/Cargo.toml"];
+/// The only crates that may have unsafe code (ADR 91 and 94).
+const UNSAFE_MANIFESTS: [&str; 2] =
+    ["store/data/lua-stack/Cargo.toml", "server/allocator/Cargo.toml"];
+/// Cargo cannot change a single inherited lint, so this crate lists its own, as those above do.
+const TESTKIT_MANIFEST: &str = "testing/testkit/Cargo.toml";
 
 pub fn check(tree: &Tree) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -22,8 +23,8 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
             }
         };
         let flag = |table: &str, key: &str| manifest.get(table)?.get(key)?.as_bool();
-        let must_be_safe = file.path != UNSAFE_MANIFEST;
-        let must_inherit = !WITH_OWN_LINTS.contains(&file.path.as_str());
+        let must_be_safe = !UNSAFE_MANIFESTS.contains(&file.path.as_str());
+        let must_inherit = must_be_safe && file.path != TESTKIT_MANIFEST;
         if must_inherit && flag("lints", "workspace") != Some(true) {
             found.push(Violation::new(&file.path, 0, "lacks `[lints] workspace = true`"));
         }
