@@ -1,5 +1,5 @@
-//! Tests with real threads and a leader whose disk is stalled. Another node must become the leader,
-//! and clients' writes must not wait for that disk.
+//! Tests with real threads and a node whose disk is stalled. It must notice that, another node must
+//! lead, and clients' writes must not wait for that disk.
 
 use quorate_driver::{Keyspace, Member, NodeConfig, RequestOptions, Running, node_id, start_on};
 use quorate_kv::{Command, PutRequest};
@@ -7,36 +7,44 @@ use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_storage::{Disk, DiskError, DiskFile, DiskLock, RealDisk};
 use quorate_types::{Bytes, NodeId};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 const TOKEN: &str = "stalled";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whether syncs are blocked.
+#[derive(Clone, Copy, PartialEq)]
+enum Call {
+    Sync,
+    /// Only the maintenance of the log writes zeros.
+    WriteZeros,
+}
+
+/// Which calls are blocked.
 #[derive(Default)]
 struct Stall {
-    is_stalled: Mutex<bool>,
+    blocked: Mutex<Option<Call>>,
     changed: Condvar,
+    has_blocked_one: AtomicBool,
 }
 
 impl Stall {
-    fn set(&self, is_stalled: bool) {
-        *self.is_stalled.lock().expect("nobody panics inside") = is_stalled;
+    fn set(&self, blocked: Option<Call>) {
+        *self.blocked.lock().expect("nobody panics inside") = blocked;
         self.changed.notify_all();
     }
 
-    fn wait(&self) {
-        let is_stalled = self.is_stalled.lock().expect("nobody panics inside");
-        drop(
-            self.changed
-                .wait_while(is_stalled, |is_stalled| *is_stalled)
-                .expect("nobody panics inside"),
-        );
+    fn wait(&self, call: Call) {
+        let mut blocked = self.blocked.lock().expect("nobody panics inside");
+        while *blocked == Some(call) {
+            self.has_blocked_one.store(true, Ordering::SeqCst);
+            blocked = self.changed.wait(blocked).expect("nobody panics inside");
+        }
     }
 }
 
-/// The real disk, with syncs that can be blocked.
+/// The real disk, with calls that can be blocked.
 struct StallingDisk(Arc<Stall>);
 
 struct StallingFile(Box<dyn DiskFile>, Arc<Stall>);
@@ -84,8 +92,12 @@ impl DiskFile for StallingFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         self.0.write_at(offset, bytes)
     }
+    fn write_zeros(&self, offset: u64, len_bytes: usize) -> Result<(), DiskError> {
+        self.1.wait(Call::WriteZeros);
+        self.0.write_zeros(offset, len_bytes)
+    }
     fn sync(&self) -> Result<(), DiskError> {
-        self.1.wait();
+        self.1.wait(Call::Sync);
         self.0.sync()
     }
 }
@@ -98,7 +110,7 @@ struct Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         // Otherwise, nodes would wait for their disks forever.
-        self.stalls.iter().for_each(|stall| stall.set(false));
+        self.stalls.iter().for_each(|stall| stall.set(None));
     }
 }
 
@@ -138,8 +150,9 @@ async fn leader(node: &Running, may: impl Fn(NodeId) -> bool) -> NodeId {
 }
 
 async fn put(node: &Running, key: &'static str) {
-    let put =
-        PutRequest { key: key.into(), value: Bytes::from_static(b"v"), ..PutRequest::default() };
+    // With large values, the log soon needs more space.
+    let value = Bytes::from(vec![1; 64 << 10]);
+    let put = PutRequest { key: key.into(), value, ..PutRequest::default() };
     let written = default_of(node).execute(Command::Put(put), RequestOptions::default()).await;
     written.expect("an outcome").outcome.expect("not refused");
 }
@@ -156,7 +169,7 @@ async fn a_leader_with_a_stalled_disk_transfers_its_leadership() {
         .expect("one of them");
     let other = &cluster.nodes[(stalled + 1) % 3];
     put(other, "before").await;
-    cluster.stalls[stalled].set(true);
+    cluster.stalls[stalled].set(Some(Call::Sync));
     // The disks of the other members are a quorum without the leader's, and one of these members
     // takes over.
     put(other, "meanwhile").await;
@@ -167,6 +180,24 @@ async fn a_leader_with_a_stalled_disk_transfers_its_leadership() {
         second,
         "it follows"
     );
-    cluster.stalls[stalled].set(false);
+    cluster.stalls[stalled].set(None);
     put(&cluster.nodes[stalled], "after").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_notices_a_disk_that_hangs_between_two_batches() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = start_cluster(dir.path());
+    let (stalled, stall, other) = (&cluster.nodes[0], &cluster.stalls[0], &cluster.nodes[1]);
+    leader(other, |_| true).await;
+
+    stall.set(Some(Call::WriteZeros));
+    let reach_the_zeros = async {
+        while !stall.has_blocked_one.load(Ordering::SeqCst) {
+            put(other, "key").await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, reach_the_zeros).await.expect("in time");
+
+    assert!(!stalled.handle().meters().pressure.syncing_for().is_zero());
 }

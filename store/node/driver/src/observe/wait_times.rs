@@ -19,7 +19,7 @@ const MICROS_BITS: u32 = 40;
 const BLAMED_FRACTION: u32 = 4;
 /// A request with a message or response of this size is slow because of its size.
 const LARGE_LEN_BYTES: usize = 1 << 20;
-/// No sync is in progress.
+/// The log does not use its disk.
 const IDLE: u64 = u64::MAX;
 
 /// The longest recent wait.
@@ -78,7 +78,7 @@ pub struct Pressure {
     pub run_queue: LongestWait,
     /// From a heartbeat that confirms reads to its response.
     pub round_trip: LongestWait,
-    /// The start of the current sync, in µs since the start of the node.
+    /// When the log began its current work on the disk, in µs since the start of the node.
     syncing_since_us: AtomicU64,
 }
 
@@ -150,18 +150,17 @@ impl Pressure {
         }
     }
 
-    /// A sync of the log starts.
+    /// The log begins work that can sync: a batch, or a step of maintenance.
     pub(crate) fn sync_begins(&self) {
         let us = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(IDLE - 1);
         self.syncing_since_us.store(us, Ordering::Relaxed);
     }
 
-    pub(crate) fn sync_ended(&self, took: Duration) {
+    pub(crate) fn sync_ended(&self) {
         self.syncing_since_us.store(IDLE, Ordering::Relaxed);
-        self.log_sync.note(took);
     }
 
-    /// How long the current sync of the log has taken so far. Zero if there is none.
+    /// How long the current work of the log on its disk has taken so far. Zero if there is none.
     #[must_use]
     pub fn syncing_for(&self) -> Duration {
         match self.syncing_since_us.load(Ordering::Relaxed) {
@@ -225,7 +224,7 @@ mod tests {
         while pressure.evidence().log_sync.is_zero() {
             std::thread::yield_now();
         }
-        pressure.sync_ended(7 * MS);
-        assert_eq!(pressure.evidence().log_sync, 7 * MS);
+        pressure.sync_ended();
+        assert_eq!(pressure.evidence().log_sync, Duration::ZERO);
     }
 }

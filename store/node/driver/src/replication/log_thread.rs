@@ -158,7 +158,7 @@ impl SharedLog {
         // The flags are cleared before the queue is read, so a later job sets them again.
         self.has_awaited.store(false, Ordering::SeqCst);
         self.has_delayed.store(false, Ordering::SeqCst);
-        writer.write(&self.jobs)
+        writer.on_disk(|writer| writer.write(&self.jobs))
     }
 
     /// Writes the waiting jobs, or does maintenance. Returns how long the thread can sleep. `None`:
@@ -181,7 +181,7 @@ impl SharedLog {
         let mut locked =
             self.writer.lock().expect("if another thread panics here, so does this one");
         let writer = locked.as_mut()?;
-        let done = self.write(writer).and_then(|()| writer.maintain());
+        let done = self.write(writer).and_then(|()| writer.on_disk(LogWriter::maintain));
         let must_stop = writer.must_stop;
         let idle_time = checked(&mut locked, done)?;
         if !must_stop {
@@ -270,6 +270,15 @@ impl LogWriter {
             written_at: Time::default(),
             must_stop: false,
         }
+    }
+
+    /// Lets health see how long `work` has been running. A disk can hang in any call, not only in
+    /// the sync of a batch: new segments, deletions and maintenance use it, too.
+    fn on_disk<T>(&mut self, work: impl FnOnce(&mut LogWriter) -> T) -> T {
+        self.shared.meters.pressure.sync_begins();
+        let result = work(self);
+        self.shared.meters.pressure.sync_ended();
+        result
     }
 
     /// Writes and syncs the waiting jobs as one batch, if there are any.
@@ -390,7 +399,6 @@ impl BatchObserver for Reporter<'_> {
     fn on_sync_begun(&mut self) {
         let now = Instant::now();
         self.sync_begun_at = Some(now);
-        self.shared.meters.pressure.sync_begins();
 
         // This counts as a part of the sync, so that health reports the disk as slow.
         self.shared.table_sync.wait(now, self.shared.log_written_bytes.load(Ordering::Relaxed));
@@ -400,7 +408,7 @@ impl BatchObserver for Reporter<'_> {
         let started = self.sync_begun_at.expect("a sync begins before it ends");
         let ended = Instant::now();
         self.shared.meters.log_sync.note(ended - started);
-        self.shared.meters.pressure.sync_ended(ended - started);
+        self.shared.meters.pressure.log_sync.note(ended - started);
         record_spans(self.shared, &self.traced, started, ended, self.appends);
         self.shared.log_syncs.fetch_add(1, Ordering::Relaxed);
 
