@@ -47,7 +47,8 @@ struct Allocator;
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if layout.size() > sys::MI_SMALL_SIZE_MAX {
-            on_large_allocation();
+            // SAFETY: the contract is the caller's.
+            return unsafe { allocate_large(layout) };
         }
 
         // SAFETY: the contract is the caller's.
@@ -70,8 +71,19 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-#[cold]
-fn on_large_allocation() {
+/// It is a function of its own, so that small allocations need not save registers.
+///
+/// # Safety
+/// As for [`GlobalAlloc::alloc`].
+#[inline(never)]
+unsafe fn allocate_large(layout: Layout) -> *mut u8 {
+    give_up_pages_if_due();
+
+    // SAFETY: the contract is the caller's.
+    unsafe { MiMalloc.alloc(layout) }
+}
+
+fn give_up_pages_if_due() {
     if let Some(left) = UNTIL_CLOCK.get().checked_sub(1) {
         return UNTIL_CLOCK.set(left);
     }
