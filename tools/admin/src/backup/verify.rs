@@ -47,7 +47,10 @@ impl Args {
         }
         is_intact &= unlisted.is_empty();
 
-        for mut keyspace in all {
+        for id in all.into_iter().map(|keyspace| keyspace.declaration.id) {
+            // The manifest may be newer than the list, and lack moments that have expired since.
+            let Some(mut keyspace) = archive.manifest.keyspace(id) else { continue };
+
             let mut errors = self.verify(&archive, &keyspace);
             let loaded = load_newest(&archive, &keyspace).unwrap_or_else(|error| {
                 errors.push(error);
@@ -57,7 +60,7 @@ impl Args {
                 // The oldest objects may have expired meanwhile.
                 archive.refresh()?;
                 errors.retain(|error| archive.manifest.still_needs(error));
-                keyspace = archive.manifest.keyspace(keyspace.declaration.id).unwrap_or(keyspace);
+                keyspace = archive.manifest.keyspace(id).unwrap_or(keyspace);
             }
 
             let mut problems: Vec<String> =
