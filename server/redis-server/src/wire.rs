@@ -126,7 +126,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
     /// Waits for more input.
     pub(crate) async fn fill(&mut self, when_idle: WhenIdle) -> io::Result<Filled> {
         poll_fn(|context| {
-            if let Poll::Ready(has_input) = self.poll_fill(context)? {
+            if let Poll::Ready(has_input) = self.poll_fill_growing(context)? {
                 return Poll::Ready(Ok(if has_input { Filled::Input } else { Filled::End }));
             }
 
@@ -169,6 +169,26 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
     pub(crate) async fn has_ended(&mut self) -> bool {
         tokio::task::yield_now().await;
         poll_fn(|context| Poll::Ready(self.poll_ended(context).is_ready())).await
+    }
+
+    /// Receives as much as a read of the maximum size would, although the buffer begins small.
+    /// Otherwise, a pipeline after a pause would need one commit for each size of the buffer.
+    fn poll_fill_growing(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        let mut tried_len_bytes = self.read_len_bytes;
+        let has_input = ready!(self.poll_fill(context))?;
+
+        // The size doubles after each read that has filled the buffer.
+        while self.read_len_bytes > tried_len_bytes && self.has_room_for_read() {
+            tried_len_bytes = self.read_len_bytes;
+            // If the client has ended, the next call reports that.
+            let _ = self.poll_fill(context)?;
+        }
+        Poll::Ready(Ok(has_input))
+    }
+
+    fn has_room_for_read(&mut self) -> bool {
+        let max_bytes = READ_LEN_MAX_BYTES.min(self.buffer_limits.ahead_len_bytes);
+        self.input.buffer().len() + self.read_len_bytes <= max_bytes
     }
 
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {

@@ -17,7 +17,7 @@ use quorate_resp::Reply;
 use quorate_types::{Lock, RequestFailure};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::oneshot;
@@ -75,6 +75,8 @@ pub struct InMemory {
     pub leader: Option<Address>,
     /// Whether it behaves like a node that reaches no other one: `INCR` fails.
     pub is_cut_off: Arc<AtomicBool>,
+    /// The number of executed batches. In a node, each one with a write needs a commit.
+    pub batches: Arc<AtomicUsize>,
 }
 
 fn now() -> UnixMs {
@@ -104,6 +106,7 @@ impl InMemory {
             broker,
             leader: None,
             is_cut_off: Arc::default(),
+            batches: Arc::default(),
         }
     }
 }
@@ -342,6 +345,7 @@ impl Session for InMemorySession {
                 Err(RequestFailure::NoLeader.into())
             }
             Request::Commands(commands) => {
+                self.store.batches.fetch_add(1, Ordering::SeqCst);
                 let (mut replies, waits) = self.commands(&commands)?;
                 if let Some(waits) = waits {
                     replies.push(self.wait(waits).await);

@@ -1,7 +1,9 @@
 //! Commands are executed and replied to in order of arrival, however they are split and batched.
 
+use crate::in_memory::InMemory;
 use crate::server::Server;
 use quorate_redis_server::{CommandFailure, Config};
+use std::sync::atomic::Ordering;
 
 /// Every kind of request that ends a batch, with its reply.
 const REQUESTS: [(&str, &str); 32] = [
@@ -69,6 +71,17 @@ fn long_pipelines_are_executed_in_batches() {
     let value = "v".repeat(700_000);
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n${}\r\n{value}\r\n", value.len());
     client.check(&format!("{set}{set}{set}GET n\r\n"), "+OK\r\n+OK\r\n+OK\r\n$4\r\n3000\r\n");
+}
+
+/// The pipeline is one packet, but several times as long as the buffer of an idle connection.
+#[test]
+fn a_pipeline_after_a_pause_is_one_batch() {
+    let store = InMemory::new(None);
+    let server = Server::with(Config::default(), store.clone());
+    let set = format!("SET a {}\r\n", "v".repeat(100));
+
+    server.connect().check(&set.repeat(100), &"+OK\r\n".repeat(100));
+    assert_eq!(store.batches.load(Ordering::SeqCst), 1);
 }
 
 /// A client that reads nothing until it has sent everything is served nevertheless.
