@@ -15,36 +15,36 @@ const TOKEN: &str = "stalled";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq)]
-enum Call {
+enum DiskOperation {
     Sync,
     /// Only the maintenance of the log writes zeros.
     WriteZeros,
 }
 
-/// Which calls are blocked.
+/// Which operations are blocked.
 #[derive(Default)]
 struct Stall {
-    blocked: Mutex<Option<Call>>,
+    blocked: Mutex<Option<DiskOperation>>,
     changed: Condvar,
     has_blocked_one: AtomicBool,
 }
 
 impl Stall {
-    fn set(&self, blocked: Option<Call>) {
+    fn set(&self, blocked: Option<DiskOperation>) {
         *self.blocked.lock().expect("nobody panics inside") = blocked;
         self.changed.notify_all();
     }
 
-    fn wait(&self, call: Call) {
+    fn wait(&self, operation: DiskOperation) {
         let mut blocked = self.blocked.lock().expect("nobody panics inside");
-        while *blocked == Some(call) {
+        while *blocked == Some(operation) {
             self.has_blocked_one.store(true, Ordering::SeqCst);
             blocked = self.changed.wait(blocked).expect("nobody panics inside");
         }
     }
 }
 
-/// The real disk, with calls that can be blocked.
+/// The real disk, with operations that can be blocked.
 struct StallingDisk(Arc<Stall>);
 
 struct StallingFile(Box<dyn DiskFile>, Arc<Stall>);
@@ -93,11 +93,11 @@ impl DiskFile for StallingFile {
         self.0.write_at(offset, bytes)
     }
     fn write_zeros(&self, offset: u64, len_bytes: usize) -> Result<(), DiskError> {
-        self.1.wait(Call::WriteZeros);
+        self.1.wait(DiskOperation::WriteZeros);
         self.0.write_zeros(offset, len_bytes)
     }
     fn sync(&self) -> Result<(), DiskError> {
-        self.1.wait(Call::Sync);
+        self.1.wait(DiskOperation::Sync);
         self.0.sync()
     }
 }
@@ -169,7 +169,7 @@ async fn a_leader_with_a_stalled_disk_transfers_its_leadership() {
         .expect("one of them");
     let other = &cluster.nodes[(stalled + 1) % 3];
     put(other, "before").await;
-    cluster.stalls[stalled].set(Some(Call::Sync));
+    cluster.stalls[stalled].set(Some(DiskOperation::Sync));
     // The disks of the other members are a quorum without the leader's, and one of these members
     // takes over.
     put(other, "meanwhile").await;
@@ -188,10 +188,12 @@ async fn a_leader_with_a_stalled_disk_transfers_its_leadership() {
 async fn a_node_notices_a_disk_that_hangs_between_two_batches() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = start_cluster(dir.path());
-    let (stalled, stall, other) = (&cluster.nodes[0], &cluster.stalls[0], &cluster.nodes[1]);
+    let stalled = &cluster.nodes[0];
+    let stall = &cluster.stalls[0];
+    let other = &cluster.nodes[1];
     leader(other, |_| true).await;
 
-    stall.set(Some(Call::WriteZeros));
+    stall.set(Some(DiskOperation::WriteZeros));
     let reach_the_zeros = async {
         while !stall.has_blocked_one.load(Ordering::SeqCst) {
             put(other, "key").await;
