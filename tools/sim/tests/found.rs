@@ -20,6 +20,7 @@ const SEARCHED_MAX_OF_PROTOCOL: u64 = 20_000;
 /// injection.
 #[test]
 fn found_bugs_stay_fixed() {
+    let mut missed = Vec::new();
     for (name, scenario) in sample(scenarios("scenarios")) {
         check_variants(&name, &scenario);
 
@@ -28,8 +29,10 @@ fn found_bugs_stay_fixed() {
         if can_run(&faulty) {
             let is_violated =
                 |number: &u64| run(&faulty.variant(*number), false).violation.is_some();
-            let number = (0..searched_max(&scenario)).find(is_violated);
-            let number = number.unwrap_or_else(|| panic!("no variant of {name} finds its bug"));
+            let Some(number) = (0..searched_max(&scenario)).find(is_violated) else {
+                missed.push(name);
+                continue;
+            };
 
             let correct = run(&scenario.variant(number), false);
             assert_eq!(
@@ -38,6 +41,7 @@ fn found_bugs_stay_fixed() {
             );
         }
     }
+    assert!(missed.is_empty(), "no variant finds the bug of {missed:?}");
 }
 
 /// These found bugs that cannot be injected.
