@@ -322,7 +322,7 @@ const HUNTS: &[Hunt] = &[
         nodes: Some(3),
         faults: &[F::Degrade],
         workloads: &[W::Transfers],
-        ..cross_shard(bugs::BACKUP_UNCONFIRMED, 400)
+        ..cross_shard(bugs::BACKUP_UNCONFIRMED, 1600)
     },
     cross_shard(bugs::BACKUP_IGNORES_PREPARED, 100),
     in_pipelines(bugs::PIPELINE_REORDERED, 50),
@@ -378,9 +378,10 @@ const HUNTS: &[Hunt] = &[
     with_backup(bugs::FOLLOWER_WAITS_FOR_FINISH, 200),
     with_backup(bugs::LEADER_TRUSTS_OWN_CLOCK, 200),
     Hunt { backup: true, ..in_jobs(bugs::REPLACED_SHARDS_IGNORED, 100, &[Workload::Register]) },
+    // An undo of a few etcd keys is one revision, so only Redis data has moments within one.
     Hunt {
         backup: true,
-        redis: false,
+        sharded: true,
         ..in_jobs(bugs::HALF_A_JOB_RESTORED, 400, &[Workload::Register])
     },
     with_bad_leaders(bugs::STUCK_LEADER_STAYS, 50),

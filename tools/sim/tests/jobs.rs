@@ -85,8 +85,11 @@ fn undos_keep_other_keys(bug: Option<Bug>) -> bool {
         planned.change = ChangeKind::Undo { missing: number % 2 == 0 };
     }
     let outcome = run(&scenario, false);
-    assert!(outcome.coverage["job: keys were restored in place"] > 0);
-    outcome.violation.is_none() && outcome.counts.failed == 0
+    let holds = outcome.violation.is_none() && outcome.counts.failed == 0;
+
+    // A violation can end the run before the first undo has ended.
+    assert!(!holds || outcome.coverage.contains_key("job: keys were restored in place"));
+    holds
 }
 
 fn undos_keep_locks(bug: Option<Bug>) -> bool {
