@@ -446,10 +446,10 @@ const STAGED: [Bug; 6] = [
 ];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do
 /// not authenticate. Seven by `quorate-crdt`, because simulated runs are too short to read many
-/// rows. The next two by `quorate-redis-data`, nine by `quorate-node`, two by `quorate-consensus`,
+/// rows. The next five by `quorate-redis-data`, nine by `quorate-node`, two by `quorate-consensus`,
 /// two by `quorate-control`, then by `quorate-leaderless`, and from `LateResponseSaved` on by the
 /// services.
-const ELSEWHERE: [Bug; 44] = [
+const ELSEWHERE: [Bug; 45] = [
     bugs::NESTED_TXN_UNCHECKED,
     bugs::OLD_PERMISSIONS_ACCEPTED,
     bugs::LATE_WRITE_UNREAD,
@@ -462,6 +462,7 @@ const ELSEWHERE: [Bug; 44] = [
     bugs::LOCKED_KEY_EXPIRES,
     bugs::REPLICA_MISSES_CHANGE,
     bugs::UNDO_LOCKS_NOTHING,
+    bugs::UNDO_IGNORES_PREPARED,
     bugs::UNDO_WRITE_REPEATED,
     bugs::WATCH_OUTLIVES_LEADER,
     bugs::READ_WAITS_FOR_DELETED_COPY,

@@ -12,9 +12,8 @@ use quorate_sim::{bugs, run};
 use quorate_testkit::seeds;
 use quorate_types::Bug;
 
-pub const CASES: [Case; 7] = [
+pub const CASES: [Case; 6] = [
     (bugs::UNDO_HOLDS_NOTHING, undos_keep_other_keys),
-    (bugs::UNDO_IGNORES_PREPARED, undos_keep_other_keys),
     (bugs::UNDO_IGNORES_SELECTION, undos_keep_other_keys),
     (bugs::UNDO_REVIVES_LOCKS, undos_keep_locks),
     (bugs::UNDO_WRITES_EACH_PAGE, undos_keep_locks),
@@ -77,10 +76,17 @@ fn reads_are_never_old(bug: Option<Bug>) -> bool {
     })
 }
 
+/// Only about half of the timings show `undo-ignores-selection`.
 fn undos_keep_other_keys(bug: Option<Bug>) -> bool {
+    (0..4).all(|timing_seed| undos_keep_other_keys_with(timing_seed, bug))
+}
+
+fn undos_keep_other_keys_with(timing_seed: u64, bug: Option<Bug>) -> bool {
     let put = |number: u64| ApiCall::Put { key: 1 + number % 5, value: 1 + number };
-    let mut scenario =
-        Scenario { bug: bug.map(|bug| bug.name().to_owned()), ..converted(1, Vec::new(), put) };
+    let mut scenario = Scenario {
+        bug: bug.map(|bug| bug.name().to_owned()),
+        ..converted(timing_seed, Vec::new(), put)
+    };
     for (number, planned) in scenario.catalog.iter_mut().enumerate().skip(1) {
         planned.change = ChangeKind::Undo { missing: number % 2 == 0 };
     }

@@ -168,6 +168,9 @@ fn locked_keys_wait_until_the_end() {
 
 #[test]
 fn injected_bugs_are_found() {
+    assert!(
+        bugs::UNDO_IGNORES_PREPARED.inject_into(a_merge_waits_for_prepared_transactions).is_err()
+    );
     assert!(bugs::UNDO_LOCKS_NOTHING.inject_into(locked_keys_wait_until_the_end).is_err());
     assert!(
         bugs::UNDO_WRITE_REPEATED.inject_into(each_write_is_executed_once_and_in_order).is_err()
