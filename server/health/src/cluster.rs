@@ -96,6 +96,13 @@ impl<'a> Cluster<'a> {
         self.state(name) == NodeState::Up
     }
 
+    /// Whether a quorum can count on it. A node whose disk hangs still applies the entries that
+    /// others have committed, so it does not seem to be behind.
+    pub fn confirms_writes(&self, name: &str) -> bool {
+        let mut own = self.statuses.iter().filter(|(node, _)| *node == name);
+        self.is_up(name) && !own.any(|(_, status)| status.disk.is_hanging())
+    }
+
     /// Whether enough members are up for `quorate member recover`.
     pub fn has_majority(&self) -> bool {
         let started = self.members.values().filter(|member| member.listed.has_started).count();

@@ -632,6 +632,16 @@ pub struct DiskStatus {
     pub syncing_ms: u64,
 }
 
+impl DiskStatus {
+    pub(crate) const HANGING_MS: u64 = 2_000;
+
+    /// Whether a sync takes so long that the node confirms no write.
+    #[must_use]
+    pub fn is_hanging(&self) -> bool {
+        self.syncing_ms >= Self::HANGING_MS
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MemoryStatus {

@@ -75,7 +75,7 @@ fn has_caught_up(
     // Without a leader, nobody knows how far a replica is behind.
     let is_led = shard.leader.is_some() && own.leader.is_some();
     let has_data = own.replica.as_ref().is_some_and(|replica| replica.role != "copying");
-    cluster.is_up(node)
+    cluster.confirms_writes(node)
         && has_data
         && (is_led || !keyspace.declaration.level.has_leader())
         && !shard.behind.contains_key(node)

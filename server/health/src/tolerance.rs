@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// A write cannot count on a member that lacks data: it would wait until that has caught up.
 fn counts(cluster: &Cluster<'_>, shard: &Shard<'_>, node: &str) -> bool {
-    cluster.is_up(node)
+    cluster.confirms_writes(node)
         && !shard.behind.contains_key(node)
         && shard.damage.get(node) < Some(&ReplicaDamage::File)
 }

@@ -16,9 +16,9 @@ const GROWTH_SHARE: u64 = 10;
 /// A mean duration of syncs that is worth a note, and how many syncs must show it.
 const NOTABLE_SYNC_US: u64 = 16_000;
 const NOTABLE_SYNCS: u64 = 20;
-/// A mean duration that is worth a warning, if the recent syncs have taken [`HANGING_MS`] together.
+/// A mean duration that is worth a warning, if the recent syncs have taken
+/// [`DiskStatus::HANGING_MS`] together.
 const SLOW_SYNC_US: u64 = 100_000;
-const HANGING_MS: u64 = 2_000;
 
 pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Finding>) {
     for (name, status) in &cluster.statuses {
@@ -84,8 +84,8 @@ fn disk_space(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Op
 
 fn disk_speed(cluster: &Cluster<'_>, name: &str, disk: &DiskStatus) -> Option<Finding> {
     let is_slow = disk.sync_us >= SLOW_SYNC_US
-        && disk.syncs.saturating_mul(disk.sync_us) >= HANGING_MS * 1000;
-    let finding = if disk.syncing_ms >= HANGING_MS {
+        && disk.syncs.saturating_mul(disk.sync_us) >= DiskStatus::HANGING_MS * 1000;
+    let finding = if disk.is_hanging() {
         let problem =
             format!("A sync of the log on {name} has been hanging for {}.", time(disk.syncing_ms));
         Finding::new(Kind::DiskSlow, Severity::Warning, problem).since(cluster.ago(disk.syncing_ms))

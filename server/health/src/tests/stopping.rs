@@ -6,7 +6,7 @@ use crate::{StopObstacle, stop_obstacle};
 
 #[test]
 fn a_node_may_stop_if_the_other_replicas_have_caught_up() {
-    let faults: [fn(&mut World); 6] = [
+    let faults: [fn(&mut World); 7] = [
         |world| world.kill(2, 9),
         |world| world.stop(2, 1),
         // Nobody misses it yet.
@@ -14,6 +14,7 @@ fn a_node_may_stop_if_the_other_replicas_have_caught_up() {
         |world| world.node(2).node_id = "a new disk".to_owned(),
         |world| world.replica(2, 0).applied_index = 5,
         |world| world.replica(2, 0).damage = Some(ReplicaDamage::Tables),
+        |world| world.node(2).disk.syncing_ms = 2_500,
     ];
     assert_eq!(stop_obstacle(&World::new(3, &[]).statuses, "n3"), None);
 
