@@ -180,8 +180,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
         // The size doubles after each read that has filled the buffer.
         while self.read_len_bytes > tried_len_bytes && self.has_room_for_read() {
             tried_len_bytes = self.read_len_bytes;
-            // If the client has ended, the next call reports that.
-            let _ = self.poll_fill(context)?;
+            // The requests so far are executed although the client has ended. The next call reports
+            // that. Only the memory guard aborts a connection, and its requests are dropped.
+            match self.poll_fill(context) {
+                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::ConnectionAborted => {
+                    return Poll::Ready(Err(error));
+                }
+                Poll::Ready(Err(_)) => self.has_ended = true,
+                Poll::Ready(Ok(_)) | Poll::Pending => {}
+            }
         }
         Poll::Ready(Ok(has_input))
     }
