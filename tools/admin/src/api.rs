@@ -22,6 +22,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// A change consists of several requests of the node, each with a time limit of its own.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A node that takes this long to respond gets a probe, which has the same time.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// The time between two attempts of a request, or two looks at its result.
 pub(crate) const PAUSE: Duration = Duration::from_millis(250);
 /// How long a request is repeated while nodes fail.
@@ -202,9 +204,17 @@ impl Api {
         let nodes = self.endpoints.len();
         let first = self.first.load(Ordering::Relaxed);
         let mut last = "there is no endpoint".to_owned();
-        for at in (first..self.endpoints.len()).chain(0..first).take(nodes) {
+        for (attempt, at) in (first..nodes).chain(0..first).enumerate() {
             let endpoint = &self.endpoints[at];
-            let failure = match self.send_to(endpoint, call).await {
+            // The last node gets all of the timeout, because all nodes may only be slow.
+            let has_alternative = call.can_repeat && attempt + 1 < nodes;
+            let sent = tokio::select! {
+                biased;
+                sent = self.send_to(endpoint, call) => sent,
+                silent = self.until_silent(endpoint), if has_alternative => Err(silent),
+            };
+
+            let failure = match sent {
                 Ok(response) => {
                     self.first.store(at, Ordering::Relaxed);
                     return self.body_of(&response);
@@ -212,7 +222,7 @@ impl Api {
                 Err(failure) => failure,
             };
             last = format!("{endpoint}: {}", failure.reason);
-            self.first.store((at + 1) % self.endpoints.len(), Ordering::Relaxed);
+            self.first.store((at + 1) % nodes, Ordering::Relaxed);
             if failure.may_be_done && !call.can_repeat {
                 let text = format!(
                     "{last}; `quorate keyspace list` and `quorate job list` show whether the change was made"
@@ -221,6 +231,24 @@ impl Api {
             }
         }
         Err(Failure::Unreachable(format!("{last}; `quorate status` shows which nodes respond")))
+    }
+
+    /// Returns when a node has stopped responding. A timeout alone cannot tell that soon, because
+    /// some responses take a minute.
+    async fn until_silent(&self, endpoint: &str) -> Unavailable {
+        let probe = ApiRequest::get("/livez", PROBE_INTERVAL);
+        loop {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+
+            // Any response counts. A node that shuts down refuses connections, but still completes
+            // its requests.
+            let started = Instant::now();
+            if let Err(silent) = self.send_to(endpoint, &probe).await
+                && started.elapsed() >= PROBE_INTERVAL
+            {
+                return Unavailable { may_be_done: true, ..silent };
+            }
+        }
     }
 
     /// Sends a request to one node. Its response can be a refusal.
