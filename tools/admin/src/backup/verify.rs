@@ -40,7 +40,7 @@ impl Args {
         )?;
 
         let mut results = Vec::new();
-        let mut is_intact = archive.damaged_manifests.is_empty() && !all.is_empty();
+        let mut is_intact = archive.damaged_manifests.is_empty();
         let unlisted = self.unlisted(&mut archive)?;
         for problem in &unlisted {
             eprintln!("{problem}");
@@ -99,6 +99,8 @@ impl Args {
         }
         archive.progress.finish_and_clear();
 
+        // A manifest that was lost meanwhile also hides keyspaces and objects, as an expiry does.
+        is_intact &= archive.damaged_manifests.is_empty() && !results.is_empty();
         if context.json {
             print_json(
                 &json!({ "intact": is_intact, "keyspaces": results, "problems": unlisted, "damaged_manifests": archive.damaged_manifests }),
