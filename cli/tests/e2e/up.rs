@@ -231,6 +231,11 @@ fn a_killed_process_comes_back_and_nobody_misses_it() {
     while !redis_response(&redis, "INFO keyspace\r\n").contains("db0:keys=2,expires=1") {
         assert!(Instant::now() < deadline, "the node never counts two keys");
     }
+    // An import finds the Redis ports, too.
+    printed_in(dir.path(), "snapshot save dump.rdb --keyspace redis");
+    let import = ["import", "dump.rdb", "--replace", "--yes"];
+    let imported = process::without_login().current_dir(&dir).args(import).output().unwrap();
+    assert!(imported.status.success(), "{imported:?}");
     assert!(process.terminate().success());
     assert!(pid().is_err());
 }

@@ -7,13 +7,13 @@ mod machine;
 mod report;
 
 use crate::findings::EXIT_UNKNOWN;
-use crate::survey::Survey;
+use crate::survey::{Survey, is_cluster_known};
 use machine::Machine;
-use quorate_command::connection::{ConnectionArgs, DATA_DIR, block_on, local_endpoints};
+use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use report::Report;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
@@ -35,8 +35,7 @@ impl Checkup {
         let mut report = Report::default();
         let machine = Machine::read(self.config.as_deref(), self.backups.as_deref());
         machine.check(&mut report);
-        let is_elsewhere =
-            connection.has_endpoints() || !local_endpoints(Path::new(DATA_DIR)).is_empty();
+        let is_elsewhere = is_cluster_known(&connection);
         if connection.endpoints.is_empty() && (self.config.is_some() || !is_elsewhere) {
             connection.endpoints.extend(machine.endpoint());
         }

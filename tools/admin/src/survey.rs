@@ -10,7 +10,7 @@ use crate::api::{Api, ApiRequest, decoded};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::StatusCode;
-use quorate_command::connection::ConnectionArgs;
+use quorate_command::connection::{ConnectionArgs, DATA_DIR, local_endpoints};
 use quorate_command::failure::Failure;
 use quorate_health::status::KeyspaceStatus;
 use quorate_health::text::address;
@@ -18,6 +18,7 @@ use quorate_health::{Health, NodeHealth, NodeState, NodeStatus, StartPhase, Unre
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
@@ -293,6 +294,11 @@ pub(crate) async fn first_status(
         }
     }
     Err(Failure::Unreachable(failure))
+}
+
+/// Whether the user has named a cluster, or `quorate up` runs one in this directory.
+pub(crate) fn is_cluster_known(connection: &ConnectionArgs) -> bool {
+    connection.has_endpoints() || !local_endpoints(Path::new(DATA_DIR)).is_empty()
 }
 
 /// The ports for Redis clients of the nodes that respond. Fails if there is none.

@@ -16,6 +16,7 @@ mod translate;
 
 use crate::job::interrupted;
 use crate::load::redis_port::LoadOptions;
+use crate::survey;
 use quorate_command::args::redis_address;
 use quorate_command::connection::{InKeyspace, block_on};
 use quorate_command::failure::Failure;
@@ -74,8 +75,8 @@ impl Command {
         let is_etcd =
             self.sources[0].parse::<Source>().is_ok_and(|source| matches!(source.kind, Kind::Etcd));
         // The usual address may be another server than the cluster that the user has named.
-        if self.to.is_empty() && !is_etcd && self.connection.has_endpoints() {
-            self.to = block_on(crate::survey::redis_addresses(&self.connection))?;
+        if self.to.is_empty() && !is_etcd && survey::is_cluster_known(&self.connection) {
+            self.to = block_on(survey::redis_addresses(&self.connection))?;
         }
         if let [url] = &self.sources[..]
             && url.contains("://")
