@@ -145,7 +145,7 @@ fn print(survey: &Survey) {
     println!();
     print_columns(&node_rows(survey));
     println!();
-    print_columns(&keyspace_rows(&survey.health));
+    print_columns(&keyspace_rows(survey));
     if let Some(version) = survey.statuses().map(|status| status.cluster_version).max() {
         println!("\ncluster version {version} (all nodes run this version or newer)");
     }
@@ -399,13 +399,15 @@ fn state(node: &NodeHealth, error: Option<&str>) -> String {
     error.map_or(state.to_owned(), |error| format!("{state}, does not respond here: {error}"))
 }
 
-fn keyspace_rows(health: &Health) -> Vec<[String; 8]> {
+fn keyspace_rows(survey: &Survey) -> Vec<[String; 8]> {
     let row = |keyspace: &KeyspaceHealth| {
         let shards = &keyspace.shards;
         let at_least = if keyspace.uncounted_shards.is_empty() { "" } else { "at least " };
+        let mut reports = survey.statuses().filter_map(|status| status.keyspace(&keyspace.name));
+        let is_read_only = reports.any(|report| report.declaration.read_only);
         [
             keyspace.name.clone(),
-            keyspace.level.name().to_owned(),
+            keyspace.level.name().to_owned() + if is_read_only { " (read-only)" } else { "" },
             match shards.iter().filter(|shard| !shard.moving_to.is_empty()).count() {
                 0 if keyspace.splitting.is_some() => format!("{} (splitting)", shards.len()),
                 0 => shards.len().to_string(),
@@ -419,7 +421,8 @@ fn keyspace_rows(health: &Health) -> Vec<[String; 8]> {
         ]
     };
     let header = ["KEYSPACE", "LEVEL", "SHARDS", "LEADER", "KEYS", "DATA", "LAG", "TOLERANCE"];
-    std::iter::once(header.map(str::to_owned)).chain(health.keyspaces.iter().map(row)).collect()
+    let rows = survey.health.keyspaces.iter().map(row);
+    std::iter::once(header.map(str::to_owned)).chain(rows).collect()
 }
 
 fn leaders(keyspace: &KeyspaceHealth) -> String {
@@ -561,7 +564,7 @@ mod tests {
             "0",
             "It cannot lose another node.",
         ];
-        assert_eq!(keyspace_rows(&survey.health)[1..], [expect]);
+        assert_eq!(keyspace_rows(&survey)[1..], [expect]);
     }
 
     #[test]
