@@ -89,6 +89,8 @@ fn a_cluster_is_left_only_for_an_equal_replica() {
     client.check("SET text 1", "OK");
 
     leave(&valkey, true, "REPLICAOF NO ONE");
+    let status = run(&arguments(&cluster, "root", "status"));
+    assert!(String::from_utf8_lossy(&status.stdout).contains("(read-only)"), "{status:?}");
     client.check("SET text 2", "READONLY");
     leave(&redis, true, "0 different");
 
@@ -136,6 +138,30 @@ fn leaving_fails_if_writes_were_allowed_meanwhile() {
     leaving.wait_for("during the comparison");
     assert!(!leaving.wait().success());
     assert!(follower.terminate().success());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_hung_member_stops_neither_the_follower_nor_the_writes() {
+    let Some(valkey) = Server::valkey() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(&launcher());
+    root(&cluster, &format!("backup enable {}/bucket", dir.path().display()));
+    let mut client = Redis::open(&cluster, 1, "SELECT 0");
+    client.until("SET text 1", "OK");
+
+    // The follower reads through the first node. No timeout can end its requests during this test.
+    let flags = format!("redis --endpoints {} --timeout 1h", cluster.endpoints());
+    let (_follower, address) = follow(dir.path(), &flags);
+    let mut replica = replica_of(&valkey, &address);
+    wait_for(&mut replica, "GET text", "1");
+
+    cluster[0].pause();
+    let line = format!("backup leave redis --replica redis://{} --yes", valkey.address());
+    check(&cluster, "root", &line, false, "nothing was changed");
+    client.until("SET text 2", "OK");
+    wait_for(&mut replica, "GET text", "2");
+    cluster[0].resume();
 }
 
 #[test]

@@ -18,6 +18,7 @@ use crate::job::interrupted;
 use crate::keyspace::wait::Wait;
 use crate::load::{dumps, now, on_thread};
 use crate::snapshot::save::receive;
+use crate::survey::Survey;
 use quorate_backup::{Difference, Differences, DumpReader, ValueFile};
 use quorate_client::SnapshotOptions;
 use quorate_command::confirmation::Confirmation;
@@ -30,6 +31,7 @@ use quorate_management::{BackupInfo, KeyspaceInfo};
 use quorate_redis_data::{DATABASES_DEFAULT, UnixMs};
 use quorate_types::GroupId;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
 
@@ -45,7 +47,7 @@ const LAST_WRITES_MS: i64 = 500;
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate backup leave redis --replica valkey://127.0.0.1:6390
-  quorate backup leave redis --replica valkeys://:secret@10.0.0.7 --follower valkeys://:password@10.0.0.9:6380 --yes
+  quorate backup leave redis --replica valkeys://:secret@10.0.0.7 --follower valkeys://:password@10.0.0.9:6400 --yes
 
 The replica must follow `quorate backup follow`. All members must be up. The command first reads both sides as a trial. It then makes the keyspace read-only, waits for the replica, and compares all keys of both sides. It then says how to promote the replica. It deletes nothing, and reads keep working.
 
@@ -98,6 +100,7 @@ impl Args {
             time(trial.as_millis() as u64)
         ))?;
 
+        eprintln!("stopping writes. To allow them again: {}", self.allow_writes());
         let started = Instant::now();
         let compared = runtime.block_on(async {
             tokio::select! {
@@ -175,7 +178,7 @@ impl Args {
 
 fn not_following(replica: &Remote<'_>) -> Failure {
     replica.failure(
-        &"does not follow `quorate backup follow`: send it REPLICAOF, and wait until its INFO has master_link_status:up",
+        &"does not follow `quorate backup follow`: send it the REPLICAOF that the follower has printed, and wait until its INFO has master_link_status:up",
     )
 }
 
@@ -245,16 +248,23 @@ impl Chain<'_> {
     /// A member that does not confirm the stop could still accept writes.
     async fn check_members(&self) -> Result<(), Failure> {
         // The owner of a keyspace may not be allowed to ask.
-        let Ok(health) = self.context.api.get::<Health>("/v1/health").await else { return Ok(()) };
+        if self.context.api.get::<Health>("/v1/health").await.is_err() {
+            return Ok(());
+        }
 
-        let absent = health.nodes.iter().filter(|node| node.state != NodeState::Up);
-        let absent = Vec::from_iter(absent.map(|node| node.name.as_str()));
+        // The cluster notices a failed member only after some seconds, so each one is asked.
+        let survey = Survey::take(self.connection).await;
+        let down = survey.health.nodes.iter().filter(|node| node.state != NodeState::Up);
+        let hanging = survey.statuses().filter(|status| status.disk.is_hanging());
+
+        let mut absent = BTreeSet::from_iter(down.map(|node| node.name.as_str()));
+        absent.extend(hanging.map(|status| status.name.as_str()));
         if absent.is_empty() {
             return Ok(());
         }
         Err(Failure::new(format!(
-            "all members must confirm that writes have stopped, and these are not up: {}. Start them, or remove them with `quorate member remove`",
-            absent.join(", ")
+            "all members must confirm that writes have stopped, and these cannot: {}. `quorate status` says why. Repair them, or remove them with `quorate member remove`",
+            Vec::from_iter(absent).join(", ")
         )))
     }
 

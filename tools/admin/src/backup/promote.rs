@@ -21,7 +21,7 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(3600);
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate backup promote
-  quorate backup promote --follower valkeys://:password@10.1.0.9:6380 --standby 10.1.0.1:6379 --yes
+  quorate backup promote --follower valkeys://:password@10.1.0.9:6400 --standby 10.1.0.1:6379 --yes
 
 A standby is a cluster that `quorate import --follow` fills from the port of `quorate backup follow`. Its clients see nothing until this command. It shows the time up to which the standby has all writes, and asks you to confirm. Later writes are lost.
 
@@ -30,7 +30,7 @@ If the standby cannot be promoted, the command says why, and the standby keeps f
 The command cannot stop the old cluster. Keep its clients away from it, or both sides accept different writes.")]
 pub(crate) struct Args {
     /// The port of `quorate backup follow`
-    #[arg(long, value_name = "URL", default_value = "valkey://127.0.0.1:6380")]
+    #[arg(long, value_name = "URL", default_value = "valkey://127.0.0.1:6400")]
     follower: String,
     /// Which standby, if the follower has several: the first address that its import sends data to
     #[arg(long, value_name = "HOST:PORT")]
@@ -39,8 +39,8 @@ pub(crate) struct Args {
     /// are in both; all others stay
     #[arg(long)]
     replace: bool,
-    /// Do not compare the standby with a dump of the follower. Its import then needs twice the
-    /// memory
+    /// Do not compare the standby with a dump of the follower. That comparison doubles the memory
+    /// of the import
     #[arg(long)]
     no_compare: bool,
     /// Print JSON instead of text
@@ -75,7 +75,7 @@ impl Args {
             show(at_ms)
         );
         if info.number("lag_ms").is_some_and(|lag_ms: i64| lag_ms < LAG_USUAL_MAX_MS) {
-            effect += "\nwarning: the old cluster still writes its backup, so it is running. Stop its writers first, and wait until that moment is later than their last write.";
+            effect += "\nwarning: the old cluster wrote its backup seconds ago, so it is probably running. Stop its writers first, and wait until that moment is later than their last write.";
         } else {
             effect += "\nwarning: the backup has stopped, but the old cluster may still run. Keep its clients away from it.";
         }

@@ -81,7 +81,8 @@ impl<'a> Remote<'a> {
     /// The same for a follower.
     pub async fn follower_info(&self) -> Result<Info, Failure> {
         let info = self.info().await?;
-        let other = || self.failure(&"is another server than `quorate backup follow`");
+        let other =
+            || self.failure(&"is not a port of `quorate backup follow`: check the addresses");
         info.text(FOLLOWER_FIELD).ok_or_else(other)?;
         Ok(info)
     }

@@ -39,7 +39,7 @@ impl Wait {
             if awaited != named {
                 eprintln!(
                     "waiting for {awaited} to confirm the change of keyspace {name}: start or reconnect them, or \
-                     remove them with `quorate member remove`"
+                     remove them with `quorate member remove`. The other members have confirmed it"
                 );
                 named = awaited;
             }

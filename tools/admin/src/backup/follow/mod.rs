@@ -60,9 +60,9 @@ pub(super) const LEFT_BEHIND: [&str; 4] = [
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate backup follow redis
-  valkey-cli -p 6390 REPLICAOF 127.0.0.1 6380
+  valkey-cli -p 6390 REPLICAOF 127.0.0.1 6400
   quorate backup follow redis --from s3://backups/production
-  quorate backup follow redis --listen 0.0.0.0:6380 --password-file password --cert-file cert.pem --key-file key.pem
+  quorate backup follow redis --listen 0.0.0.0:6400 --password-file password --cert-file cert.pem --key-file key.pem
 
 The command acts as a Redis primary for Valkey 9, Redis 8 and `quorate import --follow`. Replicas are some seconds behind the cluster, and never have half of a transaction. The command needs memory for all data of the keyspace, and checks that first. It runs until Ctrl-C, and stores nothing: after a restart, replicas load all data again.
 
@@ -72,7 +72,7 @@ pub(crate) struct Args {
     keyspace: String,
     /// Address for replicas. They get all data, so an address that other machines can reach needs a
     /// password and TLS
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6380")]
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6400")]
     listen: SocketAddr,
     /// File with the password that replicas must send. Valkey calls it primaryauth, and Redis
     /// masterauth
