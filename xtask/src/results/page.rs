@@ -22,9 +22,13 @@ fn commits(pairs: &[Pair]) -> String {
     }
 
     let recorded: usize = counts.values().sum();
-    let mut sentences = vec![format!("{recorded} of {} pairs have a recorded run.", pairs.len())];
-    sentences.extend(counts.iter().map(|(commit, count)| format!("`{commit}` has {count}.")));
-    sentences.join(" ")
+    let parts =
+        Vec::from_iter(counts.iter().map(|(commit, count)| format!("`{commit}` ({count})")));
+    format!(
+        "{recorded} of {} pairs have a recorded run. Their last runs tested these commits: {}.",
+        pairs.len(),
+        parts.join(", ")
+    )
 }
 
 /// A row for each condition, and a column for each procedure.
@@ -65,6 +69,8 @@ mod tests {
 
         let expected = [("", "x"), ("", "| y"), ("a", "p -"), ("b", "  F")];
         assert_eq!(matrix(&pairs), expected.map(|(a, b)| format!("{a:21}{b}")).join("\n"));
-        assert_eq!(commits(&pairs), "2 of 3 pairs have a recorded run. `c1` has 2.");
+        let text =
+            "2 of 3 pairs have a recorded run. Their last runs tested these commits: `c1` (2).";
+        assert_eq!(commits(&pairs), text);
     }
 }
