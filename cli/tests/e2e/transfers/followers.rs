@@ -62,6 +62,7 @@ fn a_cluster_is_left_only_for_an_equal_replica() {
 
     // The deadlines pass before the replicas get these commands.
     root(&cluster, "keyspace split shop --yes");
+    replicas.iter_mut().for_each(|replica| replica.check("CLIENT PAUSE 600000 WRITE", "OK"));
     for line in [
         "MSET a 1 b 2 c 3 d 4",
         "LREM list -1 a",
@@ -73,6 +74,8 @@ fn a_cluster_is_left_only_for_an_equal_replica() {
     ] {
         assert!(!client.reply(line).is_error(), "{line}");
     }
+    client.until("HEXISTS session b", "Integer(0)");
+    replicas.iter_mut().for_each(|replica| replica.check("CLIENT UNPAUSE", "OK"));
 
     let leave = |server: &Server, succeeds, expect| {
         let line = format!("backup leave shop --replica redis://{} --yes", server.address());

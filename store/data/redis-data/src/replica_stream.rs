@@ -30,6 +30,8 @@ use std::fmt::Display;
 
 /// A command has at most this many elements. The number is even, so that pairs stay together.
 const ELEMENTS_MAX: usize = 1024;
+/// In the year 3084. Redis allows fields twice that.
+const FAR_DEADLINE_MS: i64 = 1 << 45;
 /// At this time, no key has expired.
 const BEFORE_ALL: UnixMs = UnixMs(i64::MIN);
 
@@ -265,11 +267,15 @@ impl ReplicaStream {
     }
 
     fn expire_fields(&mut self, key: &[u8], names: &[impl AsRef<[u8]>], at_ms: Option<i64>) {
+        // A replica of Redis 8.8 ignores `HPERSIST` if the deadline has passed by its own clock,
+        // which the lag makes likely. It still accepts a later deadline.
+        let at = at_ms.map_or(number(FAR_DEADLINE_MS), |at_ms| self.deadline(at_ms));
+
         for names in names.chunks(ELEMENTS_MAX) {
             let count = number(names.len());
-            match at_ms.map(|at_ms| self.deadline(at_ms)) {
-                Some(at) => self.put_all(&[b"HPEXPIREAT", key, &at, b"FIELDS", &count], names),
-                None => self.put_all(&[b"HPERSIST", key, b"FIELDS", &count], names),
+            self.put_all(&[b"HPEXPIREAT", key, &at, b"FIELDS", &count], names);
+            if at_ms.is_none() {
+                self.put_all(&[b"HPERSIST", key, b"FIELDS", &count], names);
             }
         }
     }
