@@ -54,20 +54,26 @@ pub(crate) struct Rpc {
     pub(crate) writes: bool,
     /// Whether a write can have a number in the client's session.
     may_be_numbered: bool,
+    /// Each attempt gets at least this fraction (1/n) of the remaining time.
+    shares_max: usize,
 }
 
 impl Rpc {
+    /// A healthy node can need seconds for a password, as when all clients return after a restart.
+    /// With equal shares, no node of a large cluster would finish.
+    const LOGIN: Rpc = Rpc { shares_max: 2, ..Rpc::read("authenticate") };
+
     pub(crate) const fn read(name: &'static str) -> Self {
-        Rpc { name, writes: false, may_be_numbered: false }
+        Rpc { name, writes: false, may_be_numbered: false, shares_max: usize::MAX }
     }
 
     pub(crate) const fn write(name: &'static str) -> Self {
-        Rpc { name, writes: true, may_be_numbered: true }
+        Rpc { writes: true, may_be_numbered: true, ..Rpc::read(name) }
     }
 
     /// A write that cannot be numbered.
     pub(crate) const fn write_once(name: &'static str) -> Self {
-        Rpc { name, writes: true, may_be_numbered: false }
+        Rpc { writes: true, ..Rpc::read(name) }
     }
 
     pub(crate) fn failed(self, status: Status, delivery: Delivery) -> Error {
@@ -295,7 +301,7 @@ impl Core {
         loop {
             let untried = self.channels.len().saturating_sub(attempt as usize).max(1);
             let left = deadline.saturating_duration_since(Instant::now());
-            let share = if !may_go_on { left } else { left / untried as u32 };
+            let share = if !may_go_on { left } else { left / untried.min(call.shares_max) as u32 };
             let (index, channel) = self.pick(attempt);
 
             let mut request = Request::new(());
@@ -439,7 +445,7 @@ impl Core {
                 Ok(response.into_parts().0)
             })
         };
-        match self.attempts(Rpc::read("authenticate"), deadline, None, &send).await {
+        match self.attempts(Rpc::LOGIN, deadline, None, &send).await {
             // So clients can have their passwords before access control is enabled.
             Err(Error::Refused { source, .. }) if Reason::AuthNotEnabled.explains(&source) => {
                 Ok(())

@@ -99,6 +99,19 @@ async fn a_rejected_login_is_renewed_once() {
 }
 
 #[tokio::test]
+async fn a_slow_login_succeeds_in_a_large_cluster() {
+    let server = Fake::start([]).await;
+    server.delay_logins(Duration::from_secs(1));
+
+    // An equal share of the timeout would be half a second.
+    let mut config = Config::new(vec![server.address.clone(); 40]);
+    config.timeout = Duration::from_secs(20);
+    config.user = Some(User { name: "root".to_owned(), password: "pw".to_owned() });
+    let client = Client::connect(config).expect("addresses");
+    assert_eq!(client.login_token().await.expect("it has time").as_deref(), Some("token-1"));
+}
+
+#[tokio::test]
 async fn the_keyspace_goes_with_every_call() {
     let server = Fake::start([Behavior::Ok]).await;
     let mut config = Config::new([server.address.clone()]);

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::server::SendResponse;
@@ -47,6 +48,7 @@ struct Seen {
     script: VecDeque<Behavior>,
     requests: usize,
     logins: usize,
+    login_delay: Duration,
     tokens: Vec<String>,
     keyspaces: Vec<String>,
     watch_starts: Vec<i64>,
@@ -72,6 +74,11 @@ impl Fake {
     /// Adds a response to the script.
     pub fn then(&self, response: Behavior) {
         lock(&self.state).script.push_back(response);
+    }
+
+    /// Lets each login take this long.
+    pub fn delay_logins(&self, delay: Duration) {
+        lock(&self.state).login_delay = delay;
     }
 
     /// How many requests arrived, logins aside.
@@ -128,6 +135,8 @@ async fn handle(
     let body = request.into_body();
     let _ = match response {
         Script::Login(token) => {
+            let delay = lock(&state).login_delay;
+            tokio::time::sleep(delay).await;
             unary(respond, &pb::AuthenticateResponse { token, ..Default::default() })
         }
         Script::Play(Behavior::Ok) => unary(respond, &pb::PutResponse::default()),
