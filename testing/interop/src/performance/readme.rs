@@ -4,7 +4,7 @@ use super::etcd_requests::{DEFAULT_TIMEOUTS, EQUAL_TIMEOUTS, ETCD, MANY_PUTS};
 use super::redis_commands::{ONE_SHARD, PIPELINED_SET, PLAIN_SET, VALKEY};
 
 use super::results::{GAP, QUORATE, Results, THROUGHPUT, readable};
-use super::verdict::{Outcome, compare, compare_loads};
+use super::verdict::{Outcome, compare};
 
 const START: &str = "<!-- figures -->\n";
 const END: &str = "<!-- /figures -->";
@@ -73,16 +73,24 @@ fn redis_commands(results: &Results) -> Option<String> {
     ))
 }
 
-/// The best win and the worst loss of throughput.
+/// The loads with the highest and the lowest throughput, relative to the faster peer. Unclear
+/// differences count, too. Otherwise, a noisy machine would hide each loss.
 fn extremes(results: &Results, section: &str) -> Option<String> {
-    let all = compare_loads(results, section, THROUGHPUT);
-    let extreme = |(wanted, bound, word)| {
-        let own = all.iter().filter(|(_, outcome, _)| *outcome == wanted);
-        let (load, _, factor) = own.max_by(|a, b| a.2.total_cmp(&b.2))?;
-        Some(format!("at {bound} {} times {word} ({load})", readable(*factor)))
+    let relative = |load| {
+        let median = |server| Some(results.summary([section, load, server, THROUGHPUT])?.median);
+        let peers = results.servers(section).into_iter().filter(|server| *server != QUORATE);
+        Some((median(QUORATE)? / peers.filter_map(median).reduce(f64::max)?, load))
     };
-    let both = [(Outcome::Wins, "best", "faster"), (Outcome::Loses, "worst", "slower")];
-    both.into_iter().filter_map(extreme).reduce(|win, loss| format!("{win}, {loss}"))
+    let mut all = Vec::from_iter(results.loads(section).into_iter().filter_map(relative));
+    all.sort_by(|a, b| a.0.total_cmp(&b.0));
+
+    let describe = |&(ratio, load): &(f64, &str)| {
+        let (factor, word) = if ratio < 1.0 { (1.0 / ratio, "slower") } else { (ratio, "faster") };
+        let outcome = compare(results, section, load, THROUGHPUT).map(|(outcome, _)| outcome);
+        let doubt = if outcome == Some(Outcome::Unclear) { "; within the noise" } else { "" };
+        format!("{} times {word} ({load}{doubt})", readable(factor))
+    };
+    Some(format!("at best {}, at worst {}", describe(all.last()?), describe(all.first()?)))
 }
 
 /// Quorate's median divided by the peer's.
@@ -105,6 +113,12 @@ mod tests {
         }
         let expected = "at best 3.0 times faster (c), at worst 5.0 times slower (b)";
         assert_eq!(extremes(&results, "syncing").as_deref(), Some(expected));
+
+        // The rounds of both servers overlap now.
+        results.add(["syncing", "b", QUORATE, THROUGHPUT], 2.0);
+        results.add(["syncing", "b", QUORATE, THROUGHPUT], 11.0);
+        let noisy = extremes(&results, "syncing").unwrap();
+        assert!(noisy.ends_with("5.0 times slower (b; within the noise)"), "{noisy}");
     }
 
     #[test]

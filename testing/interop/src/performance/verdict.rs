@@ -59,7 +59,7 @@ pub fn tables(results: &Results) -> String {
 }
 
 /// Each measured load of a section, with its outcome and factor.
-pub fn compare_loads<'a>(
+fn compare_loads<'a>(
     results: &'a Results,
     section: &str,
     metric: &str,
