@@ -72,7 +72,7 @@ pub(crate) struct Args {
     keyspace: String,
     /// Address for replicas. They get all data, so an address that other machines can reach needs a
     /// password and TLS
-    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6400")]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6400")]
     listen: SocketAddr,
     /// File with the password that replicas must send. Valkey calls it primaryauth, and Redis
     /// masterauth
