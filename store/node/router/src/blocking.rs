@@ -29,6 +29,8 @@ pub(crate) struct Blocking {
     is_unblocked: bool,
     is_disconnected: bool,
     has_resolved: bool,
+    /// Whether it has seen that its keys, which are in several shards, have nothing for it.
+    has_found_nothing: bool,
     state: BlockingRound,
 }
 
@@ -56,6 +58,7 @@ impl Blocking {
             is_unblocked: false,
             is_disconnected: false,
             has_resolved: false,
+            has_found_nothing: false,
             state: BlockingRound::Begin,
         }
     }
@@ -128,9 +131,8 @@ impl Blocking {
                     // An earlier key has changed.
                     Ok(None) => BlockingRound::Begin,
                     // Nothing was taken, so the command waits for an element.
-                    Ok(Some(Reply::Null | Reply::NullArray)) | Err(RequestFailure::NotApplied) => {
-                        self.probe(context)
-                    }
+                    Ok(Some(Reply::Null | Reply::NullArray)) => self.on_nothing(context),
+                    Err(RequestFailure::NotApplied) => self.probe(context),
                     Ok(Some(reply)) if self.is_disconnected && self.command.has_taken(&reply) => {
                         BlockingRound::Requeue(Requeue::new(&self.command, reply))
                     }
@@ -197,7 +199,11 @@ impl Blocking {
 
     /// Pops from the first key that exists, unless one before it changes. That key itself is not
     /// watched, so its consumers do not conflict.
-    fn choose(&self, context: &mut Context<'_>, responses: Vec<ShardResponse>) -> BlockingRound {
+    fn choose(
+        &mut self,
+        context: &mut Context<'_>,
+        responses: Vec<ShardResponse>,
+    ) -> BlockingRound {
         let versions = responses.into_iter().flat_map(plan::watched);
         let mut versions: BTreeMap<_, _> =
             versions.map(|version| (version.key.clone(), version)).collect();
@@ -212,6 +218,11 @@ impl Blocking {
             }
             empty.push(watched);
         }
+        self.on_nothing(context)
+    }
+
+    fn on_nothing(&mut self, context: &mut Context<'_>) -> BlockingRound {
+        self.has_found_nothing = true;
         self.probe(context)
     }
 
@@ -238,7 +249,13 @@ impl Blocking {
                 Err(failure) => return Some(Err(failure)),
             }
         }
-        (context.blocks_until(&self.command) <= context.now).then_some(Ok(Reply::NullArray))
+
+        // A null reply claims that the keys were empty. If each attempt has failed, nobody knows.
+        let at_timeout = match self.has_found_nothing {
+            true => Ok(Reply::NullArray),
+            false => Err(RequestFailure::NotApplied),
+        };
+        (context.blocks_until(&self.command) <= context.now).then_some(at_timeout)
     }
 }
 

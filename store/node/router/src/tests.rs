@@ -653,6 +653,23 @@ fn an_element_is_put_back_if_its_client_has_disconnected() {
 }
 
 #[test]
+fn a_pop_of_several_shards_reports_empty_keys_only_if_it_has_seen_them() {
+    let timed_out = |of_foo: Outcome| {
+        let mut test = Test::pipeline(SHARDED, "blpop bar foo 1");
+        test.round(&["1 Watch", "2 Watch"], [watching("bar"), of_foo]);
+
+        for probe in std::mem::take(&mut test.sent) {
+            test.now = probe.deadline;
+            test.step(Input::Failed { call: probe.id, failure: RequestFailure::NotApplied });
+        }
+        test.response().map(|response| response.body)
+    };
+
+    assert_eq!(timed_out(watching("foo")), Ok(Response::Replies(vec![Reply::NullArray])));
+    assert_eq!(timed_out(Err(RequestFailure::NotApplied)), Err(RequestFailure::NotApplied));
+}
+
+#[test]
 fn a_backup_counts_only_if_all_shards_confirm_their_barriers() {
     let mut test = Test::with(
         ShardMap { numbers: ShardSet([1, 1, 0, 0]), ..SHARDED },
