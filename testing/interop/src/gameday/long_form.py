@@ -19,7 +19,7 @@ from pathlib import Path
 
 import recipes
 from applications import ERRORS, TIMEOUT_S, Application, Flows, encoded
-from cluster import LIVE, PASSWORD, endpoints
+from cluster import LIVE, MEMBERS, PASSWORD, endpoints
 from launcher import moment
 from machine import DEADLINE_S, MIB, Failed, certificate, run, until
 
@@ -507,24 +507,45 @@ class Samples:
     def __init__(self, cluster):
         self.cluster = cluster
         self.file = Path(cluster.logs, "samples.csv")
-        self.file.write_text("seconds,node,disk_mib,memory_mib,threads,open_files,cpu_ms_per_s\n")
+        self.file.write_text("seconds,node,replicas,disk_mib,memory_mib,threads,open_files,cpu_ms_per_s\n")
         self.began_at = time.monotonic()
+        self.replicas = self.count_replicas()
+
+    def count_replicas(self):
+        """For each node, its replicas of the bank. They are large, and move when a member is replaced."""
+        return collections.Counter(node for shard in self.cluster.keyspace("bank")["shards"] for node in shard["replicas"])
 
     def take(self):
+        # Without a response, the last numbers are the best guess.
+        with contextlib.suppress(*ERRORS, StopIteration):
+            self.replicas = self.count_replicas()
+
+        usage = self.measure()
+        for node, values in usage.items():
+            self.append(node, self.replicas[node], [f"{value:.1f}" for value in values])
+
+        if len(usage) >= MEMBERS:
+            disk_mib, memory_mib, *others = map(sum, zip(*usage.values()))
+            self.append("all", self.replicas.total(), [f"{disk_mib:.1f}", f"{memory_mib:.1f}", *[""] * len(others)])
+
+    def measure(self):
+        """The values of each node that serves throughout the next interval."""
         before = {machine: (machine.process, machine.cpu_s()) for machine in self.cluster.serving()}
         time.sleep(SAMPLE_INTERVAL_S)
 
+        usage = {}
         for machine, (process, cpu_s) in before.items():
             # It can end at any moment.
             with contextlib.suppress(OSError):
                 sizes = [machine.disk_bytes() / MIB, machine.resident_bytes() / MIB, machine.count_of("task"), machine.count_of("fd")]
                 values = [*sizes, 1000 * (machine.cpu_s() - cpu_s) / SAMPLE_INTERVAL_S]
                 if process.poll() is None:
-                    self.append(machine.name, values)
+                    usage[machine.name] = values
+        return usage
 
-    def append(self, node, values):
+    def append(self, node, replicas, fields):
         with self.file.open("a") as file:
-            print(f"{time.monotonic() - self.began_at:.0f}", node, *(f"{value:.1f}" for value in values), sep=",", file=file)
+            print(f"{time.monotonic() - self.began_at:.0f}", node, replicas, *fields, sep=",", file=file)
 
     def trends(self):
         lines = run([os.environ["INTEROP_PROGRAM"], "gameday", "--trends", str(self.file)]).splitlines()
