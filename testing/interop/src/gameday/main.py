@@ -39,6 +39,7 @@ KNOWN = tomllib.loads(Path(__file__).with_name("known.toml").read_text()).get("f
 RESULTS = TEMPLATE / "results"
 RECORDED = ROOT / "xtask/results/pairs.tsv"
 MARKS = {"passed": ".", "refused": "r", "known": "k", "FAILED": "F", "FIXED": "!"}
+TIMELINE_LINES_MAX = 20
 # The name of a long run in known.toml, and what it repeats by default: a crash during a job, a new member, and rest.
 LONG = "long"
 SOAK = ["killed/import-dump", "none/convert", "disk-empty/nothing", "none/nothing"]
@@ -228,11 +229,18 @@ def seen_in(pairs, arguments):
     return json.loads(result_file(*run).read_text())
 
 
+def timeline(name):
+    """Which node had the condition, and when each symptom showed. A CI service keeps only the output."""
+    log = logs_of(name) / "run.log"
+    return [line[:120] for line in log.read_text().splitlines()[:TIMELINE_LINES_MAX]] if log.exists() else []
+
+
 def report(pairs, minutes, seed, seen):
     """Prints and returns the result of a run."""
     name = name_of(pairs, minutes)
     result, lines = judge([name, *pairs], seen["symptoms"], seen["refusal"])
     if result.isupper():
+        lines += timeline(name) if seen["symptoms"] and not minutes else []
         lines += [f"logs: {logs_of(name)}"] * bool(seen["symptoms"])
         lines += [f"again: cargo xtask gameday {' '.join(options_of(pairs, minutes, seed))}"]
 
