@@ -12,10 +12,12 @@ const identity = QUORATE_CERT && { cert: readFileSync(QUORATE_CERT), key: readFi
 
 // As the manual advises. BullMQ counts an error in the command that finishes a job as a failure of that job.
 const opts = { attempts: 5 };
+// As the manual advises. By default, BullMQ waits up to 20 s after a refusal, also after LOADING from a node that is nearly ready.
+const retryStrategy = () => 1000;
 
 const producers = new Map();
 for (const host of hosts) {
-  const connection = { host, username, password, tls: { ca: readFileSync(caFile), ...identity } };
+  const connection = { host, username, password, retryStrategy, tls: { ca: readFileSync(caFile), ...identity } };
   producers.set(host, new FlowProducer({ connection }).on('error', logError));
 
   const work = async (job) => {
