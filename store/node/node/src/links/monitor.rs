@@ -197,7 +197,7 @@ impl LinkMonitor {
         }
     }
 
-    /// Chooses the routes to `peers`. `is_removed` says which of them were removed from the cluster.
+    /// Chooses the routes to `peers`. `is_removed` says which of them are no longer members.
     /// Call this about ten times a second. Returns the reports to send directly.
     pub fn tick(
         &mut self,
