@@ -167,8 +167,7 @@ impl Monitor {
         self.tick(now, out);
 
         if self.protocols.links {
-            let is_removed = |id| metadata.removed.contains_key(&id);
-            for (to, report) in self.links.tick(now, connections, is_removed) {
+            for (to, report) in self.links.tick(now, connections) {
                 out.push(Effect::Report { to, report });
             }
         }
