@@ -167,7 +167,8 @@ impl Monitor {
         self.tick(now, out);
 
         if self.protocols.links {
-            for (to, report) in self.links.tick(now, connections) {
+            let is_removed = |id| metadata.removed.contains_key(&id);
+            for (to, report) in self.links.tick(now, connections, is_removed) {
                 out.push(Effect::Report { to, report });
             }
         }

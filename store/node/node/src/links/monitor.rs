@@ -4,6 +4,9 @@
 //! peer gets the reports of this node. So a link that is broken in one direction is avoided in
 //! both.
 //!
+//! Every node has a link to every member, so a report names only the broken ones. Only some nodes
+//! have a link to a removed member, so a report names those that work.
+//!
 //! **Invariant:** only the time in which this node runs counts. After a pause, it does not blame
 //! its links.
 
@@ -65,6 +68,8 @@ pub struct LinkStatus {
 /// All times are those of [`LinkMonitor::running`].
 struct Link {
     connection: Connection,
+    /// Whether the peer was removed from the cluster.
+    is_removed: bool,
     /// Since the connections were opened. Longer ones include queues.
     shortest_round_trip: Duration,
     /// The last report that arrived directly.
@@ -90,8 +95,9 @@ pub struct LinkMonitor {
     /// For how long this node has run, without its pauses.
     running: Time,
     report_at: Time,
-    /// The peers that were not heard, and the broken links, in the last reports.
-    reported: [BTreeSet<NodeId>; 2],
+    /// The peers that were not heard, the broken links, and the removed members that were reached,
+    /// in the last reports.
+    reported: [BTreeSet<NodeId>; 3],
     links: BTreeMap<NodeId, Link>,
 }
 
@@ -99,6 +105,7 @@ impl Link {
     fn new(now: Time, connection: Connection) -> Link {
         Link {
             connection,
+            is_removed: false,
             shortest_round_trip: connection.round_trip,
             report: None,
             heard_at: now,
@@ -125,8 +132,9 @@ impl Link {
         }
     }
 
-    fn can_relay_to(&self, to: NodeId) -> bool {
-        self.works && self.report.as_ref().is_some_and(|report| !report.broken.contains(&to))
+    fn can_relay_to(&self, to: NodeId, is_removed: bool) -> bool {
+        let Some(report) = self.report.as_ref().filter(|_| self.works) else { return false };
+        if is_removed { report.reached_removed.contains(&to) } else { !report.broken.contains(&to) }
     }
 
     /// `relay` is the best member that reaches the peer now.
@@ -189,51 +197,68 @@ impl LinkMonitor {
         }
     }
 
-    /// Chooses the routes to `peers`. Call this about ten times a second. Returns the reports to
-    /// send directly.
+    /// Chooses the routes to `peers`. `is_removed` says which of them are no longer members.
+    /// Call this about ten times a second. Returns the reports to send directly.
     pub fn tick(
         &mut self,
         now: Time,
         peers: &BTreeMap<NodeId, Connection>,
+        is_removed: impl Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, Report)> {
         let elapsed = now.since(std::mem::replace(&mut self.ticked_at, now));
         self.running = self.running + elapsed.min(REPORT_INTERVAL);
         let now = self.running;
+
         self.links.retain(|id, _| peers.contains_key(id));
         for (id, connection) in peers {
             let link = self.links.entry(*id).or_insert_with(|| Link::new(now, *connection));
             let earlier = if connection.is_open { link.shortest_round_trip } else { Duration::MAX };
             link.shortest_round_trip = connection.round_trip.min(earlier);
             link.connection = *connection;
+            link.is_removed = is_removed(*id);
             link.check(now);
         }
+
         for id in peers.keys() {
             let relay = self.relay_to(*id);
             self.links.entry(*id).and_modify(|link| link.choose_route(now, relay));
         }
-        let state = [self.peers(|link| !link.is_heard(now)), self.peers(|link| !link.works)];
+
+        self.reports_due(now)
+    }
+
+    /// A report for each peer, if the interval has passed or a link has changed.
+    fn reports_due(&mut self, now: Time) -> Vec<(NodeId, Report)> {
+        let state = [
+            self.peers(|link| !link.is_heard(now)),
+            self.peers(|link| !link.works),
+            self.peers(|link| link.works && link.is_removed),
+        ];
         if now < self.report_at && state == self.reported {
             return Vec::new();
         }
         self.report_at = now + REPORT_INTERVAL;
         self.reported = state;
+
         let incarnation = self.incarnation;
-        let [unheard, broken] = &self.reported;
+        let [unheard, broken, reached_removed] = &self.reported;
         let report = |id| Report {
             incarnation,
             hears_receiver: !unheard.contains(id),
             broken: broken.clone(),
+            reached_removed: reached_removed.clone(),
         };
-        peers.keys().map(|id| (*id, report(id))).collect()
+        self.links.keys().map(|id| (*id, report(id))).collect()
     }
 
     /// The present relay as long as it reaches the peer, otherwise the nearest member that does.
     fn relay_to(&self, to: NodeId) -> Option<NodeId> {
-        let Link { route: Route { via, .. }, works, .. } = self.links[&to];
+        let Link { route: Route { via, .. }, works, is_removed, .. } = self.links[&to];
         if works && via.is_none() {
             return None;
         }
-        let relays = self.links.iter().filter(|(id, link)| **id != to && link.can_relay_to(to));
+        let relays =
+            self.links.iter().filter(|(id, link)| **id != to && link.can_relay_to(to, is_removed));
         relays
             .min_by_key(|(id, link)| (via != Some(**id), link.connection.round_trip))
             .map(|(id, _)| *id)
@@ -290,19 +315,22 @@ mod tests {
     use super::{Configuration, Connection, Duration, LinkMonitor, NodeId, Time};
 
     /// Nodes with the ids from 1 on. Those with higher ids are nearer to all others.
+    #[derive(Default)]
     struct Cluster {
         nodes: Vec<LinkMonitor>,
         now_ms: u64,
         cut: Vec<(u64, u64)>,
         paused: Vec<u64>,
+        removed: Vec<u64>,
+        /// The first node has no link to the second one.
+        unlinked: Vec<(u64, u64)>,
         reports: usize,
     }
 
     impl Cluster {
         fn new(count: u64, cut: &[(u64, u64)]) -> Cluster {
             let nodes = (1..=count).map(|id| LinkMonitor::new(Time(0), id)).collect();
-            let mut cluster =
-                Cluster { nodes, now_ms: 0, cut: cut.to_vec(), paused: Vec::new(), reports: 0 };
+            let mut cluster = Cluster { nodes, cut: cut.to_vec(), ..Cluster::default() };
             cluster.run(1_000);
             cluster
         }
@@ -318,11 +346,13 @@ mod tests {
                         is_open: true,
                         round_trip: Duration::from_millis(count - id),
                     };
-                    let peers =
-                        (1..=count).filter(|id| *id != from).map(|id| (NodeId(id), connection(id)));
+                    let is_peer = |id: &u64| *id != from && !self.unlinked.contains(&(from, *id));
+                    let peers = (1..=count).filter(is_peer).map(|id| (NodeId(id), connection(id)));
+                    let is_removed = |id: NodeId| self.removed.contains(&id.0);
                     let before = self.detours();
                     let now = Time::from_millis(self.now_ms);
-                    for (to, report) in self.nodes[from as usize - 1].tick(now, &peers.collect()) {
+                    let node = &mut self.nodes[from as usize - 1];
+                    for (to, report) in node.tick(now, &peers.collect(), is_removed) {
                         self.reports += 1;
                         if !self.cut.contains(&(from, to.0)) {
                             self.nodes[to.0 as usize - 1].on_report(NodeId(from), report);
@@ -382,6 +412,28 @@ mod tests {
         assert_eq!(cluster.detours(), [[1, 3, 2], [2, 3, 1]]);
         cluster.paused.clear();
         assert_eq!(cluster.run(5_000), 0);
+    }
+
+    #[test]
+    fn a_removed_member_that_no_node_reaches_gets_no_detour() {
+        let mut cluster = Cluster::new(4, &[]);
+        cluster.removed = vec![2];
+        cluster.paused = vec![2];
+        cluster.unlinked = vec![(3, 2), (4, 2)];
+        assert_eq!((cluster.run(5_000), cluster.detours()), (0, vec![]));
+        assert_eq!(cluster.nodes[0].unreachable(), [NodeId(2)].into());
+    }
+
+    #[test]
+    fn the_relay_to_a_removed_member_has_a_link_to_it() {
+        let mut cluster = Cluster::new(4, &[]);
+        cluster.removed = vec![2];
+        cluster.unlinked = vec![(4, 2)];
+        cluster.cut = vec![(1, 2)];
+        cluster.run(3_000);
+        let from_first: Vec<_> =
+            cluster.detours().into_iter().filter(|[id, ..]| *id == 1).collect();
+        assert_eq!(from_first, [[1, 3, 2]], "node 4 is nearer, but would drop the messages");
     }
 
     #[test]

@@ -13,8 +13,10 @@ pub struct Report {
     /// The peers to which the sender has no working link. Usually empty, whatever the size of the
     /// cluster.
     pub broken: BTreeSet<NodeId>,
+    /// The removed members to which the sender has a working link. Usually empty.
+    pub reached_removed: BTreeSet<NodeId>,
 }
 
 layout! {
-    struct Report { incarnation, hears_receiver, broken }
+    struct Report { incarnation, hears_receiver, broken, reached_removed }
 }
