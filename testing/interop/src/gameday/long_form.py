@@ -46,6 +46,27 @@ def prepare(cluster):
         machine.memory_bytes *= 2
 
 
+def gather_leaders(cluster):
+    """Restarts the other nodes until the first one leads each keyspace that has one shard.
+
+    Such a leader stays where it is. So the node that never restarts would collect them one by one, and its work would keep growing.
+    A node that stops hands over to the member with the lowest id, which the first node has.
+    """
+
+    def leads_all():
+        keyspaces = insist("health responds", lambda: cluster.get("/v1/health"))["keyspaces"]
+        leaders = {keyspace["shards"][0]["leader"] for keyspace in keyspaces if len(keyspace["shards"]) == 1}
+
+        others = [machine for machine in cluster.machines[1:] if machine.name in leaders]
+        for machine in others:
+            machine.stop()
+            machine.start()
+            machine.wait_until_ready()
+        return not others
+
+    until("the first node leads each keyspace that has one shard", leads_all, 3 * DEADLINE_S)
+
+
 def add_tenant(cluster, name):
     cluster.operate(f"quorate keyspace create {name}\nquorate user create {name}:{PASSWORD} --home {name} --owner")
 

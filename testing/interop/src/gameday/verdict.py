@@ -101,17 +101,23 @@ class Run:
             if self.minutes:
                 self.play_for_long()
             else:
-                self.play_pair(*self.pairs[0])
+                self.play_pair(*self.pairs[0], self.choose_machine())
             self.audit()
 
     def play_for_long(self):
+        # The samples spare the first node, so that a leak cannot hide behind restarts.
+        spared, *others = self.cluster.machines[: reference.MEMBERS]
+        long_form.gather_leaders(self.cluster)
+        self.wait_until_normal()
+
         samples = long_form.Samples(self.cluster)
         end = time.monotonic() + 60 * self.minutes
         with repeating(samples.take):
             for number, pair in enumerate(itertools.cycle(self.pairs)):
                 if number >= len(self.pairs) and time.monotonic() > end:
                     break
-                self.play_pair(*(pair if number < len(self.pairs) else repeatable_part(*pair)))
+                machine = (self.chance or random).choice(others)
+                self.play_pair(*(pair if number < len(self.pairs) else repeatable_part(*pair)), machine)
                 print(f"{max(end - time.monotonic(), 0) / 60:4.0f} minutes are left, with {len(self.symptoms)} symptoms so far")
 
         for line in samples.trends():
@@ -119,8 +125,11 @@ class Run:
             if "keeps growing" in line:
                 self.report("growth", line)
 
-    def play_pair(self, condition, procedure):
-        self.condition, self.procedure = condition, procedure
+        # So far, no condition has affected the leader of the large programs.
+        self.play_pair(*repeatable_part(*self.pairs[0]), spared)
+
+    def play_pair(self, condition, procedure, machine):
+        self.condition, self.procedure, self.degraded = condition, procedure, machine
         self.warnings, self.warned_since = set(), {}
 
         usual = self.usage()
@@ -137,16 +146,13 @@ class Run:
 
     def choose_machine(self):
         """Without a seed, it is the one whose trouble costs most: the leader of the keyspace `redis`."""
-        # A long run spares the first node, so that a leak cannot hide behind restarts.
-        if self.minutes:
-            return (self.chance or random).choice(self.cluster.machines[1 : reference.MEMBERS])
         if self.chance:
             return self.chance.choice(self.cluster.machines)
         leader = self.cluster.keyspace("redis")["shards"][0]["leader"]
         return next(machine for machine in self.cluster.machines if machine.name == leader)
 
     def disturb(self):
-        self.degraded = machine = self.choose_machine()
+        machine = self.degraded
         machine.is_in_service = self.condition.subject != NODE
         self.hurry()
 
