@@ -30,6 +30,8 @@ struct Started<'a> {
     is_approved: bool,
     confirmation: Confirmation,
     has_previewed: bool,
+    /// The note in the last poll. The response to the start can have one, too, but is not printed.
+    polled_note: Option<String>,
 }
 
 /// Runs the jobs until all are done. If `interrupted` ends before they have their data, they are
@@ -74,6 +76,7 @@ async fn drive<'a>(
             is_approved,
             confirmation,
             has_previewed: false,
+            polled_note: None,
         });
     }
     loop {
@@ -99,9 +102,9 @@ impl Started<'_> {
         let id = self.feeder.job.id;
         let path = format!("/v1/jobs/{id}?wait_ms={POLL_MS}");
         loop {
-            let said = self.feeder.job.note.take();
             self.feeder.job = repeated(async || api.get(&path).await).await?;
             let Feeder { job, line, .. } = &self.feeder;
+            let said = std::mem::replace(&mut self.polled_note, job.note.clone());
             let note = job.note.as_deref().unwrap_or_default();
             if job.note != said && !note.is_empty() && !job.needs_operator && !job.phase.has_ended()
             {
