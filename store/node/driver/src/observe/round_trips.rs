@@ -1,11 +1,8 @@
 //! Measures the response times of peers.
 //!
-//! Heartbeats that confirm reads have a number, which is repeated in the response. So a response
-//! can be assigned to its heartbeat, and the round trip is added to the peer's histogram.
-//!
-//! Other heartbeats have no number. For these, the time from the first unanswered one to the next
-//! response counts. If heartbeats were lost, this is not a round trip but the time without contact,
-//! which can explain a slow request.
+//! A heartbeat has the number of its round, which the response repeats. One heartbeat of each peer
+//! and group is measured at a time. Later ones do not replace it, because a slow round trip is
+//! longer than their interval.
 
 use crate::observe::meters::Meters;
 use quorate_consensus::raft::Body;
@@ -13,35 +10,32 @@ use quorate_node::PeerMessage;
 use quorate_types::{GroupId, Histogram, NodeId, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// A peer that is silent for longer has failed, or this node is no longer the leader.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(5);
-/// The round of a heartbeat that confirms no reads.
-const UNNUMBERED: u64 = 0;
 
 #[derive(Default)]
 pub struct RoundTrips {
-    /// For each peer and group: the number of the last numbered heartbeat, and when it was sent.
-    under_way: BTreeMap<(NodeId, GroupId), (u64, Time)>,
-    /// For each peer and group: when the first unanswered heartbeat without a number was sent.
-    unanswered: BTreeMap<(NodeId, GroupId), Time>,
+    under_way: BTreeMap<(NodeId, GroupId), Sent>,
     histograms: BTreeMap<NodeId, Arc<Histogram>>,
 }
 
+/// The heartbeat that is being measured.
+#[derive(Clone, Copy)]
+struct Sent {
+    round: u64,
+    at: Time,
+}
+
 impl RoundTrips {
+    /// A message leaves.
     pub fn on_send(&mut self, now: Time, to: NodeId, group: GroupId, message: &PeerMessage) {
-        if let PeerMessage::Raft(message) = message
-            && let Body::Heartbeat { round, .. } = message.body
-        {
-            if round == UNNUMBERED {
-                let sent_at = self.unanswered.entry((to, group)).or_insert(now);
-                if now.since(*sent_at) > FORGOTTEN_AFTER {
-                    *sent_at = now;
-                }
-            } else {
-                self.under_way.insert((to, group), (round, now));
-            }
+        let PeerMessage::Raft(message) = message else { return };
+        // Round 0 gets no response. A stalled peer sends such responses unasked.
+        let Body::Heartbeat { round: round @ 1.., .. } = message.body else { return };
+
+        let sent = Sent { round, at: now };
+        let measured = self.under_way.entry((to, group)).or_insert(sent);
+        // Each leadership counts its rounds from the start.
+        if round <= measured.round {
+            *measured = sent;
         }
     }
 
@@ -56,19 +50,15 @@ impl RoundTrips {
     ) {
         let PeerMessage::Raft(message) = message else { return };
         let Body::HeartbeatReply { round } = message.body else { return };
+        let Some(&measured) = self.under_way.get(&(from, group)) else { return };
 
-        if round == UNNUMBERED {
-            if let Some(sent_at) = self.unanswered.remove(&(from, group)) {
-                meters.pressure.round_trip.note(now.since(sent_at));
-            }
-        } else if let Some((_, sent_at)) =
-            self.under_way.get(&(from, group)).filter(|sent| sent.0 == round)
-        {
-            let histogram =
-                self.histograms.entry(from).or_insert_with(|| meters.round_trips_to(from));
-            let took = now.since(*sent_at);
-            histogram.note(took);
+        if round == measured.round {
+            let took = now.since(measured.at);
+            self.histograms.entry(from).or_insert_with(|| meters.round_trips_to(from)).note(took);
             meters.pressure.round_trip.note(took);
+        }
+        // The response to a later round means that the measured one was lost.
+        if round >= measured.round {
             self.under_way.remove(&(from, group));
         }
     }
@@ -78,53 +68,73 @@ impl RoundTrips {
 mod tests {
     use super::RoundTrips;
     use crate::observe::meters::Meters;
+    use Step::{Receive, Send};
     use quorate_consensus::raft::{Body, Message};
     use quorate_node::PeerMessage;
     use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
 
-    fn raft(body: Body) -> PeerMessage {
-        PeerMessage::Raft(Message { term: Term(1), body })
+    /// With the round.
+    enum Step {
+        Send(u64),
+        Receive(u64),
+    }
+
+    /// The sum of the measured round trips, in ms. Each step has its time in ms.
+    fn measured_ms(steps: &[(u64, Step)]) -> u128 {
+        let peer = NodeId(2);
+        let group = GroupId(1);
+        let raft = |body| PeerMessage::Raft(Message { term: Term(1), body });
+        let mut trips = RoundTrips::default();
+        let meters = Meters::new();
+
+        for (at_ms, step) in steps {
+            let now = Time::from_millis(*at_ms);
+            match *step {
+                Send(round) => {
+                    let heartbeat = raft(Body::Heartbeat { commit: LogIndex(0), round });
+                    trips.on_send(now, peer, group, &heartbeat);
+                }
+                Receive(round) => {
+                    let response = raft(Body::HeartbeatReply { round });
+                    trips.on_receive(now, peer, group, &response, &meters);
+                }
+            }
+        }
+
+        let histograms = meters.round_trips();
+        let sum = histograms.get(&peer).map(|each| each.counted().sum).unwrap_or_default();
+        assert!(meters.pressure.evidence().round_trip <= sum, "only round trips are evidence");
+        sum.as_millis()
     }
 
     #[test]
-    fn only_the_response_to_the_last_numbered_heartbeat_counts() {
-        let mut trips = RoundTrips::default();
-        let meters = Meters::new();
-        let peer = NodeId(2);
-        let group = GroupId(1);
-        let mut exchange = |sent: &[u64], answered: &[u64]| {
-            for round in sent {
-                let beat = raft(Body::Heartbeat { commit: LogIndex(0), round: *round });
-                trips.on_send(Time::from_millis(1), peer, group, &beat);
-            }
-            for round in answered {
-                let reply = raft(Body::HeartbeatReply { round: *round });
-                trips.on_receive(Time::from_millis(4), peer, group, &reply, &meters);
-            }
-            meters.round_trips().get(&peer).map_or(0, |histogram| histogram.counted().count)
-        };
-        assert_eq!(exchange(&[0], &[0]), 0);
-        assert_eq!(exchange(&[1], &[1, 1]), 1);
-        assert_eq!(exchange(&[2, 3], &[2]), 1);
-        assert_eq!(exchange(&[], &[3]), 2);
-        assert_eq!(meters.round_trips()[&peer].counted().sum.as_millis(), 6);
+    fn a_round_trip_counts_once() {
+        assert_eq!(measured_ms(&[(1, Send(1)), (4, Receive(1)), (9, Receive(1))]), 3);
     }
 
     #[test]
-    fn without_a_number_the_first_unanswered_heartbeat_counts() {
-        let mut trips = RoundTrips::default();
-        let meters = Meters::new();
-        let peer = NodeId(2);
-        let group = GroupId(1);
-        for at_ms in [100, 6000, 6050, 6100] {
-            let beat = raft(Body::Heartbeat { commit: LogIndex(0), round: 0 });
-            trips.on_send(Time::from_millis(at_ms), peer, group, &beat);
+    fn a_round_trip_can_be_longer_than_the_interval_of_heartbeats() {
+        let steps = [(0, Send(1)), (50, Send(2)), (100, Send(3)), (120, Receive(1))];
+        assert_eq!(measured_ms(&steps), 120);
+    }
+
+    #[test]
+    fn the_keepalive_of_a_stalled_peer_is_no_response() {
+        assert_eq!(measured_ms(&[(0, Send(0)), (3000, Receive(0))]), 0);
+        assert_eq!(measured_ms(&[(0, Send(1)), (2, Receive(0)), (7, Receive(1))]), 7);
+    }
+
+    #[test]
+    fn a_lost_heartbeat_is_not_measured() {
+        let steps =
+            [(0, Send(1)), (50, Send(2)), (53, Receive(2)), (100, Send(3)), (104, Receive(3))];
+        assert_eq!(measured_ms(&steps), 4);
+    }
+
+    #[test]
+    fn a_heartbeat_of_an_earlier_leadership_is_forgotten() {
+        for round in [1, 9] {
+            assert_eq!(measured_ms(&[(0, Send(round)), (8000, Send(1)), (8002, Receive(1))]), 2);
         }
-        let reply = raft(Body::HeartbeatReply { round: 0 });
-        for at_ms in [6120, 6190] {
-            trips.on_receive(Time::from_millis(at_ms), peer, group, &reply, &meters);
-        }
-        assert_eq!(meters.pressure.evidence().round_trip.as_millis(), 120);
-        assert!(!meters.round_trips().contains_key(&peer), "no round trip was measured");
     }
 }
