@@ -76,7 +76,7 @@ pub struct Pressure {
     pub apply: LongestWait,
     /// The time in a tenth of a second in which the executor was ready to run but did not run.
     pub run_queue: LongestWait,
-    /// From a heartbeat that confirms reads to its response.
+    /// From a heartbeat to its response.
     pub round_trip: LongestWait,
     /// When the log began its current work on the disk, in µs since the start of the node.
     syncing_since_us: AtomicU64,
@@ -123,8 +123,9 @@ impl Evidence {
     #[must_use]
     pub fn cause(&self, took: Duration, len_bytes: usize) -> Cause {
         let cpu = self.executor_queue.max(self.apply_queue).max(self.apply).max(self.run_queue);
-        let waits =
-            [(self.log_sync, Cause::Disk), (self.round_trip, Cause::Network), (cpu, Cause::Cpu)];
+        // A response waits for the executor, too, before its round trip ends.
+        let network = self.round_trip.saturating_sub(self.executor_queue.max(self.run_queue));
+        let waits = [(self.log_sync, Cause::Disk), (network, Cause::Network), (cpu, Cause::Cpu)];
         let blamed = waits.into_iter().filter(|(wait, _)| *wait >= took / BLAMED_FRACTION);
         match blamed.max_by_key(|(wait, _)| *wait) {
             Some((_, cause)) => cause,
@@ -211,6 +212,8 @@ mod tests {
         check(Evidence { log_sync: 300 * MS, round_trip: 200 * MS, ..none }, 0, Cause::Disk);
         check(Evidence { log_sync: 100 * MS, round_trip: 200 * MS, ..none }, 0, Cause::Network);
         check(Evidence { run_queue: 150 * MS, ..none }, 2 << 20, Cause::Cpu);
+        check(Evidence { run_queue: 150 * MS, round_trip: 200 * MS, ..none }, 0, Cause::Cpu);
+        check(Evidence { run_queue: 100 * MS, round_trip: 350 * MS, ..none }, 0, Cause::Network);
         check(Evidence { apply_queue: 150 * MS, log_sync: 120 * MS, ..none }, 0, Cause::Cpu);
         check(Evidence { log_sync: 99 * MS, ..none }, 2 << 20, Cause::Client);
         check(Evidence { log_sync: 99 * MS, ..none }, 7, Cause::Elsewhere);
